@@ -1,5 +1,7 @@
 """Tests that a failed fetch of an issuer's keys names its cause."""
 
+import asyncio
+
 import pytest
 
 from cluster.errors import InvalidRequest
@@ -50,6 +52,20 @@ async def test_keys_are_fetched_only_over_https_and_without_credentials(issuer, 
     issuer.pages[DISCOVERY] = {"issuer": issuer.base, "jwks_uri": issuer.base.replace("https://", scheme) + "/keys"}
     assert "must begin with https://" in await cause_of(issuer.base, issuer.ca)
     assert issuer.asked == [DISCOVERY]
+
+
+async def test_a_fetch_closes_its_connections(issuer, monkeypatch):
+    open_connection = asyncio.open_connection
+    writers = []
+
+    async def record(*address, **options):
+        reader, writer = await open_connection(*address, **options)
+        writers.append(writer)
+        return reader, writer
+
+    monkeypatch.setattr(asyncio, "open_connection", record)
+    await cause_of(issuer.base, issuer.ca)
+    assert [each.is_closing() for each in writers] == [True, True]
 
 
 async def test_a_fetch_is_limited_in_time(issuer, monkeypatch):

@@ -4,17 +4,23 @@ import asyncio
 import gc
 import os
 import socket
+import threading
 
 import pytest
 
 from cluster.errors import ClusterError
 from cluster.foundation.config import load
 from cluster.ids import NodeId
+from cluster.node.code_analysis import CodeAnalysis
+from cluster.node.issuer_keys import KeyRefresher
 from cluster.node.loop import monotonic_ms
+from cluster.node.monitoring.handler_failures import HandlerFailures
 from cluster.node.node import Node
 from cluster.node.router.node import RouterNode
 from cluster.node.router_failures import FailureRelay
 from cluster.node.watchdogs.power_loss import PowerLossDetector
+from cluster.node.watchdogs.runaway_guard import RunawayGuard
+from cluster.node.watchdogs.stuck_reads import StuckReads
 from cluster.tools.local.ports import choose_ports
 from tests.node.membership.founding import comes, configured, secrets_of
 from tests.node.routers import ROUTER
@@ -37,6 +43,19 @@ def is_free(port):
         except OSError:
             return False
     return True
+
+
+def record_stops(monkeypatch, **methods):
+    """Return the set that collects the names of these methods when they run. Their effects are invisible from outside."""
+    stopped = set()
+
+    def record(name, owner, method):
+        original = getattr(owner, method)
+        monkeypatch.setattr(owner, method, lambda part: (stopped.add(name), original(part))[1])
+
+    for name, (owner, method) in methods.items():
+        record(name, owner, method)
+    return stopped
 
 
 @pytest.fixture
@@ -64,27 +83,43 @@ async def router(member, monkeypatch):
 
 
 async def test_a_stopped_node_has_released_its_files_ports_and_tasks_and_is_marked_clean(tmp_path, monkeypatch):
-    marked = []
-    monkeypatch.setattr(PowerLossDetector, "record_shutdown", lambda detector: marked.append(True))
+    stopped = record_stops(monkeypatch, clean=(PowerLossDetector, "record_shutdown"), guard=(RunawayGuard, "uninstall"))
     tasks = asyncio.all_tasks()
+    threads = set(threading.enumerate())
     node = create_node(tmp_path)
     await node.start()
     assert open_files(tmp_path)
 
     await node.stop()
     await node.wait()
-    assert (marked, open_files(tmp_path), gc.isenabled()) == ([True], [], True)
+    assert (stopped, open_files(tmp_path), gc.isenabled()) == ({"clean", "guard"}, [], True)
     assert is_free(node.config.client_port)
     assert is_free(node.config.peer_port)
     assert [task for task in asyncio.all_tasks() - tasks if not task.cancelling()] == []
+    await comes(lambda: all(each.name.startswith("asyncio_") for each in set(threading.enumerate()) - threads))
 
 
-async def test_a_secure_node_tells_clients_which_authority_to_trust(tmp_path):
+async def test_a_secure_node_names_its_authority_and_stops_fetching_keys_when_it_stops(tmp_path, monkeypatch):
+    stopped = record_stops(monkeypatch, keys=(KeyRefresher, "stop"))
     node = create_node(tmp_path, init="secure")
     await node.start()
     admin = secrets_of(node).admin
     await node.stop()
     assert (admin.client_authority, admin.site_roots()) == (secrets_of(node).proof.authority_pem, "")
+    assert stopped == {"keys"}
+
+
+async def test_a_node_periodically_removes_the_traces_of_erased_data(tmp_path, monkeypatch):
+    removed = set()
+    monkeypatch.setattr("cluster.node.node.FLUSH_EVERY_S", 0.001)
+    monkeypatch.setattr(StuckReads, "wipe_page", lambda reads: removed.add("last read"))
+    monkeypatch.setattr(HandlerFailures, "expire", lambda failures, now_ms: removed.add("tracebacks"))
+    node = create_node(tmp_path)
+    await node.start()
+    try:
+        await asyncio.wait_for(comes(lambda: removed == {"last read", "tracebacks"}), 10)
+    finally:
+        await node.stop()
 
 
 async def test_a_node_ends_once_another_process_has_taken_its_place(member):
@@ -93,7 +128,8 @@ async def test_a_node_ends_once_another_process_has_taken_its_place(member):
         await asyncio.wait_for(member.wait(), 10)
 
 
-async def test_a_stopped_router_has_released_its_ports_and_tasks(router, monkeypatch):
+async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router, monkeypatch):
+    stopped = record_stops(monkeypatch, analysis=(CodeAnalysis, "stop"), collector=(type(member.loop.collector), "stop"))
     relays = []
 
     async def relay(*args):
@@ -108,6 +144,7 @@ async def test_a_stopped_router_has_released_its_ports_and_tasks(router, monkeyp
     assert is_free(router.config.client_port)
     assert is_free(router.config.peer_port)
     assert all(task.cancelling() for task in relays)
+    assert stopped == {"analysis", "collector"}
 
 
 async def test_a_router_ends_with_the_error_of_a_background_task(router, monkeypatch):

@@ -23,6 +23,7 @@ from cluster.node.membership.membership import Membership
 from cluster.node.node import Node
 from cluster.node.transport.tcp import TcpPeerTransport
 from cluster.node.watchdogs.disk_space import LOOK_EVERY_BYTES, DiskSpace
+from cluster.shard.messages.divergence import Resolution
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.storage.rocks import RocksEngine
@@ -256,3 +257,15 @@ async def test_long_work_is_measured_and_only_its_own_duration_counts_as_a_stand
     loop.stop()
     core.network.stood_still.assert_called_once_with(60_000, 62_000)
     core.context.work.record_turn.assert_called_once_with(2)
+
+
+@pytest.mark.parametrize("remedy", list(Resolution))
+async def test_a_divergence_is_logged_as_an_error_unless_it_was_healed(
+    remedy: Resolution, caplog: pytest.LogCaptureFixture
+) -> None:
+    core = quiet_core()
+    core.replica_set.divergences.reports.news = [MagicMock(remedy=remedy)]
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    loop._log_divergences()
+    loop.stop()
+    assert [record.levelname for record in caplog.records] == ["WARNING" if remedy is Resolution.HEALED else "ERROR"]

@@ -70,6 +70,15 @@ def test_the_round_trip_to_a_silent_voter_does_not_set_the_pace(last_known_ms, s
     assert solo.core.next_proposal_ms == solo.core.next_read_ms == solo.now_ms + gap_ms
 
 
+@pytest.mark.parametrize(("late_ms", "gap_ms"), [(0, 10), (1, math.inf)])
+def test_a_voter_is_silent_after_more_than_an_election_timeout(late_ms, gap_ms):
+    solo = far_leader(64, 64)
+    write(solo, 74)
+    solo.heard_ms = lambda peer: solo.now_ms - TEST_CONFIG.election_timeout_ms_min - late_ms
+    solo.propose(b"x")
+    assert solo.core.next_proposal_ms == solo.now_ms + gap_ms
+
+
 def test_a_leader_without_responses_stops_overlapping_after_two_round_trips():
     solo = far_leader()
     began_ms = solo.now_ms

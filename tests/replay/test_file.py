@@ -4,10 +4,21 @@ import json
 
 import pytest
 
+from cluster.documents.runtime import Limits
 from cluster.errors import InvalidRequest
 from cluster.ids import DocumentId, Position
-from cluster.replay.file import FORMAT, FORMAT_WITH_VERDICTS, command_row, epoch_at, exported, read_export
+from cluster.replay.file import (
+    FORMAT,
+    FORMAT_WITH_VERDICTS,
+    command_row,
+    epoch_at,
+    exported,
+    limits_of,
+    read_export,
+    stored_rows,
+)
 from cluster.replay.gaps import creates
+from cluster.shard.model.entries import CommandKind, HistoryRow, LogCommand
 from cluster.v1 import admin_pb2
 
 
@@ -24,6 +35,13 @@ def test_a_row_has_limits_and_verdicts_only_if_its_command_had_them():
     assert row(steps_max=5) == row() | {"limits": [5, 0, 0]}
     assert row(verdicts={"org/acme": False}) == row() | {"verdicts": {"org/acme": False}}
     assert not row().keys() & {"limits", "verdicts"}
+
+
+@pytest.mark.parametrize("limits", [None, Limits(steps_max=5)])
+def test_a_stored_command_is_exported_with_the_limits_under_which_it_ran(limits):
+    command = LogCommand(CommandKind.SEND, "notes", "a", "add", b"{}", "ann@acme", b"", 0, 0, b"")
+    stored = HistoryRow(1, 1, bytes(32), [0], [command], [0], [b""], [0], b"", b"", limits=limits)
+    assert list(map(limits_of, stored_rows(1, 1, stored))) == [limits]
 
 
 def test_only_a_history_with_verdicts_needs_the_newer_format():

@@ -278,3 +278,24 @@ async def test_a_connection_that_does_not_read_its_rejections_is_paused_until_it
     assert len(socket.unread) - before < 400_000
     await socket.read()
     assert socket.is_read
+
+
+@pytest.mark.parametrize("path", [b"/", b"/later"])
+async def test_a_body_that_the_application_has_taken_no_longer_counts_as_unread(path: bytes) -> None:
+    socket = Socket(SHUT)
+    block = b"".join(literal(*each) for each in {b":method": b"POST", b":scheme": b"https", b":path": path}.items())
+    head = frame(frames.HEADERS, frames.END_HEADERS, 1, block + literal(b":authority", b"here") + TOKEN)
+    await socket.send(head + frame(frames.DATA, frames.END_STREAM, 1, bytes(1000)))
+    assert (socket.answered + len(socket.later), socket.protocol.connection.unread_bytes) == (1, 0)
+
+
+async def test_a_request_that_is_reset_before_its_response_returns_its_reservation() -> None:
+    socket = Socket(WIDE)
+    (number,) = await socket.ask(1, b"/later")
+    (exchange,) = socket.later
+    exchange.go_on(asyncio.Event().wait())
+    await socket.send(b"")
+    assert socket.untaken.bytes > 0
+
+    await socket.send(frame(frames.RST_STREAM, 0, number, bytes(4)))
+    assert socket.untaken.bytes == 0

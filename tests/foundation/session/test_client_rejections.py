@@ -13,7 +13,7 @@ from cluster.foundation.session.client_events import (
 )
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Reply
-from tests.foundation.session.client_bench import SETTINGS, UNAVAILABLE, connected, sent
+from tests.foundation.session.client_bench import SETTINGS, UNAVAILABLE, answers, connected, gap, numbers, sent
 
 INVALID = failure_of(InvalidArguments("no such view"))
 TOO_LARGE = Failure("TOO_LARGE", "", False, "no")
@@ -99,3 +99,13 @@ def test_only_a_watch_without_a_position_waits_for_its_document(index, waits):
     (watch,) = sent(bench.step(WatchOpened(1, "text", "a", index=index, wait=True)))
     bench.step(Received([Delta(watch.id, 0, 0, 0, 0, failure=Failure("UNKNOWN_DOCUMENT", "", False, "no"))]))
     assert [each.kind for each in sent(bench.after(10_000))] == [Kind.WATCH] * waits
+
+
+def test_a_sequence_whose_reply_was_evicted_is_never_used_again():
+    bench = connected()
+    first, second = sent(bench.send(b"1", b"2"))
+    evicted = Failure("OUTCOME_UNKNOWN", "", False, "unknown", 0, {"expected": "2"})
+    assert answers(bench.step(Received([Reply(first.id, failure=evicted)]))) == [(1, "OUTCOME_UNKNOWN")]
+
+    resent = sent(bench.step(Received([gap(second, 1)]))) + sent(bench.after(SETTINGS.backoff_max_ms))
+    assert numbers([each for each in resent if each.kind == Kind.SEND]) == [(2, b"2")]

@@ -132,6 +132,15 @@ async def test_pages_are_dismissed_in_turn_after_a_grace_period():
     assert sessions.connections == sessions.opened == set()
 
 
+async def test_a_resumed_session_counts_only_for_its_new_connection():
+    sessions = serve()
+    hello = HELLO | {"open": HELLO["open"] | {"resumes": True}}
+    previous = Page(sessions, hello)
+    current = Page(sessions, hello)
+    assert previous.read_error() == "INVALID_REQUEST"
+    assert set(sessions.connections) == {current.connection}
+
+
 async def test_a_page_that_fails_to_move_can_still_resume():
     sessions = serve(grace_ms=300)
     page = Page(sessions, HELLO | {"open": HELLO["open"] | {"resumes": True}} | asked(1, watch={}))

@@ -403,3 +403,19 @@ async def test_a_stream_carries_more_than_its_windows_in_both_directions() -> No
         for size in (200_000, *[10_000] * 40):
             await call.write(b"x" * size)
             assert await call.read() == b"X" * size
+
+
+async def test_a_write_that_waits_for_room_ends_with_its_call() -> None:
+    async def read_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(BEGIN)
+        await reader.readuntil(b"x" * 100)
+        writer.write(frames.frame(frames.RST_STREAM, 0, 1, bytes(4)))
+        await reader.read()
+        writer.close()
+
+    async with raw(read_nothing) as to, asyncio.timeout(10):
+        call = stream(to)
+        with suppress(RpcError):
+            await call.write(b"x" * 200_000)
+        with pytest.raises(RpcError):
+            await call.read()
