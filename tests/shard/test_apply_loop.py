@@ -16,7 +16,9 @@ from cluster.shard.health import WELL
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Isolation
 from cluster.shard.replica import ShardReplica
+from tests.node.core.world import tallies
 from tests.shard.lone_replica import HIGH, LOW, commit, list_outcomes, make, open_lone_replica, raising
+from tests.shard.parts import SHARD
 
 
 @pytest.fixture
@@ -141,3 +143,14 @@ def test_an_entry_that_isolates_an_earlier_command_checks_that_it_has_not_run(re
     apply(replica)
     assert ([call.args[1] for call in check.call_args_list], isolations.newest, isolations.unsafe_at) == ([earlier], own, index)
     assert run.call_args.args[-2:] == (isolations.of_entry(), isolations.undecided_aborts())
+
+
+def test_each_entry_of_a_run_is_applied_at_its_own_index_and_reported_to_the_leader_tasks(monkeypatch):
+    _, client = tallies("a", "b", nodes=1, shards=1, commands_max=1)
+    client.node.skip_slow_start("add")
+    replica = client.node.core.replicas[SHARD]
+    commit(replica, make(1, Kind.SEND, "a"), make(2, Kind.SEND, "b"))
+    changed = []
+    monkeypatch.setattr(type(replica.leader_tasks), "on_applied", lambda tasks, live, turn: changed.append(live.id.key))
+    last = replica.applied + 2
+    assert (list_outcomes(apply(replica)), replica.applied, changed) == ([(1, ""), (2, "")], last, ["a", "b"])

@@ -40,3 +40,29 @@ def test_large_entries_stay_in_the_archives_backlog_when_many_small_ones_are_arc
         hold.grew(index, size)
     hold.record_progress(ArchiveProgress(through=98), log, 0.0)
     assert backlog.bytes == 2 * (1_000_000 + ENTRY_OVERHEAD_BYTES)
+
+
+def test_a_restart_knows_the_sizes_of_the_retained_log_from_its_outline():
+    log = LogSize(0, SEGMENT)
+    for index in range(1, 75):
+        log.add(index, SEGMENT - ENTRY_OVERHEAD_BYTES)
+    log.truncate(10)
+    assert log.outline() == tuple((index, (index - 10) * SEGMENT) for index in range(12, 75, 2))
+
+    restarted = LogSize(20, SEGMENT, log.outline())
+    assert restarted.bytes == 54 * SEGMENT
+    assert [restarted.after(index) // SEGMENT for index in (21, 22, 23, 72)] == [54, 52, 52, 2]
+
+
+def test_entries_that_a_snapshot_skips_are_noted():
+    log = LogSize(0, SEGMENT)
+    for index, skipped in (1, 0), (2, 0), (4, 3), (5, 3):
+        log.add(index, 0)
+        assert log.skipped == skipped
+
+
+def test_small_entries_share_a_mark():
+    log = LogSize(0, SEGMENT)
+    for index in range(1, 7):
+        log.add(index, SEGMENT // 2 - ENTRY_OVERHEAD_BYTES)
+    assert [index for index, _ in log.outline()] == [2, 4, 6]

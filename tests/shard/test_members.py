@@ -60,3 +60,10 @@ def test_non_members_are_bounded_and_the_oldest_is_forgotten() -> None:
         members.note_sender(replica(number), C)
     assert members.node_of(replica(1)) is None
     assert all(members.node_of(replica(number)) == C for number in range(2, STRANGERS_MAX + 2))
+
+
+def test_a_disowned_learner_may_be_on_any_node_and_the_other_members_stay() -> None:
+    members = Members(configuration((1, A), (2, B), (3, C)))
+    members.disown(replica(3))
+    assert [members.node_of(replica(number)) for number in (1, 2, 3)] == [A, B, None]
+    assert members.admits(replica(3), D)

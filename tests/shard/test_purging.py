@@ -9,6 +9,7 @@ from cluster.shard import purging
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.persistence import holds
 from cluster.shard.purging import PAUSE_MS, RETRY_MS, Proposer, Sweeper
+from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import tallies
@@ -45,3 +46,11 @@ def test_the_log_is_scrubbed_once_its_applied_part_is_truncated():
     replica, scrubbed = client.node.core.replicas[SHARD], []
     job = Sweeper(replica, ReadyBuilder(), lambda: 0.0, lambda family, *_: scrubbed.append(family)).truncate_log()
     assert (list(job), replica.log.snapshot.index, scrubbed) == ([RETRY_MS], replica.applied, [Family.LOG])
+
+
+def test_all_of_a_restored_shard_is_scrubbed_after_its_log():
+    _, client = tallies("a", nodes=1, shards=1)
+    scrubbed = []
+    sweeper = Sweeper(client.node.core.replicas[SHARD], ReadyBuilder(), lambda: 0.0, lambda *span: scrubbed.append(span))
+    assert list(sweeper.drop_replayed()) == [RETRY_MS]
+    assert scrubbed[1:] == [(family, prefix, keys.after_prefix(prefix)) for family, prefix in keys.shard_prefixes(SHARD)]

@@ -11,9 +11,10 @@ from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
 from cluster.raft.events import Deadline, Receive, Transfer
-from cluster.raft.messages import RequestVote
+from cluster.raft.messages import RequestVote, RequestVoteReply, TimeoutNow
 from cluster.shard import read_server, split
 from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
+from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import IsolatedCommand
@@ -30,6 +31,7 @@ from tests.shard.lone_replica import (
     LATER,
     LOW,
     NEAR,
+    commit,
     list_outcomes,
     make,
     open_lone_replica,
@@ -200,6 +202,8 @@ def test_any_unfinished_work_keeps_a_replica_from_resting(replica, monkeypatch):
         (documents, "purged", PurgeRecord(unswept=("tally",)), True, True),
         (documents.indexer, "is_busy", True, False, True),
         *[(documents, field, some, True, True) for field in ("unsaved", "ended", "moved")],
+        (documents, "busy", some, False, True),
+        (documents, "loads", some, False, False),
         *[(documents, field, some, False, field == "parked") for field in ("parked", "slicing", "touched")],
         *[(stored, field, some, False, field != "leaving") for field in ("partial", "lacking", "leaving")],
     ]:
@@ -339,3 +343,102 @@ def test_a_full_node_finishes_large_checkpoints_in_housekeeping_unless_they_are_
     replica.health = replica.health.after(HealthEvent.STATE_WRONG, "wrong")
     assert (replica.housekeep(0.0, ReadyBuilder(), lambda: False), advance.call_count) == (True, 1)
     assert [call.kwargs["has_room"] for call in housekeep.call_args_list] == [True, False]
+
+
+@pytest.mark.parametrize(("is_well", "declines"), [(True, False), (True, True), (False, False)])
+def test_a_replica_takes_over_only_if_it_can_serve_and_says_when_it_declines(replica, is_well, declines, monkeypatch):
+    events = []
+    monkeypatch.setattr(Raft, "step", lambda raft, event, now_ms: events.append(event) or Effects())
+    replica.health = WELL if is_well else WELL.after(HealthEvent.APPLY_FAILED, "bad")
+    replica.services.declines_transfer = lambda *_: declines
+    replica.receive(2, "n2", message := TimeoutNow(7, 1))
+    sent = []
+    monkeypatch.setattr(ReadyBuilder, "send_now", lambda turn, node, item: sent.append((node, item.message)))
+    replica.step(0.0, 0, ReadyBuilder())
+    assert events == ([Receive(2, message)] if is_well and not declines else [])
+    assert sent == ([("n2", RequestVoteReply(7, granted=False, pre=False))] if declines else [])
+
+
+@pytest.mark.parametrize(("field", "attribute"), [("busy", "blocks_apply"), ("loads", "entry")])
+def test_apply_waits_for_a_busy_or_loading_document_only_if_the_next_entry_needs_it(replica, field, attribute):
+    commit(replica, make(1, Kind.SEND))
+    for blocks in False, True:
+        documents = {name(LOW): SimpleNamespace(**{attribute: blocks}), name(HIGH): SimpleNamespace(**{attribute: False})}
+        setattr(replica.cache, field, documents)
+        assert replica.apply_waits != blocks
+
+
+def test_a_follower_is_in_use_while_it_has_a_viewer_or_unfinished_work(replica, monkeypatch):
+    assert replica.is_used
+    monkeypatch.setattr(ShardReplica, "leads", False)
+    assert not replica.is_used
+    for field in "busy", "loads":
+        with monkeypatch.context() as patch:
+            patch.setattr(replica.cache, field, {name(LOW): None})
+            assert replica.is_used
+    monkeypatch.undo()
+    replica.submit(NEAR, [make(1, Kind.WATCH)])
+    take_turn(replica)
+    monkeypatch.setattr(ShardReplica, "leads", False)
+    assert replica.is_used
+
+
+def test_aggregates_wake_the_replica_and_advance_at_their_deadline_until_leadership_ends(replica):
+    totals = replica.reader.totals = Mock(busy=False, deadline_ms=5.0, due=[], end=list)
+    assert (replica.wakes_ms, replica.needs_step) == (5.0, False)
+    for now_ms, advances in (4.0, False), (5.0, True):
+        replica.step(now_ms, 0, ReadyBuilder())
+        assert (totals.advance.called, replica.stepped_ms) == (advances, now_ms)
+    totals.busy = True
+    assert replica.needs_step
+    replica.request_tracker.stop_leading(ReadyBuilder())
+    assert replica.reader.totals is None
+
+
+def test_the_replay_point_advances_after_exactly_so_many_entries(replica):
+    replica.compactor.looked_at = 1
+    for every_entries, advances in (replica.applied, False), (replica.applied - 1, True):
+        replica.compactor.config = CompactionConfig(every_entries=every_entries)
+        take_turn(replica)
+        assert (replica.stored.replay_point > 0) == advances
+
+
+def test_housekeeping_finishes_an_overdue_truncation(replica):
+    replica.compactor.overdue = replica.applied
+    replica.housekeep(0.0, ReadyBuilder(), lambda: False)
+    assert (replica.compactor.overdue, replica.log.snapshot.index) == (0, replica.applied)
+
+
+def test_the_node_core_takes_each_split_once(replica):
+    replica.note_child(child := Mock())
+    replica.narrow((0, HASHES[1]), SHARD + 1, ReadyBuilder())
+    assert (replica.take_split(), replica.child, replica.interval_changed) == (child, None, False)
+
+
+def test_a_failed_replica_returns_to_the_range_that_the_node_has_recorded(replica):
+    recorded = replica.shard
+    replica.narrow((0, HASHES[1]), SHARD + 1, ReadyBuilder())
+    replica.health = SimpleNamespace(failed="a bug")
+    replica.roll_back_shard(recorded)
+    assert replica.shard == recorded
+
+
+def test_a_halted_replica_stops_campaigning_when_its_isolation_is_revoked(replica):
+    replica.health = WELL.after(HealthEvent.APPLY_FAILED, "bad", 0)
+    replica.permit_isolation()
+    assert replica.may_campaign
+    replica.revoke_isolation()
+    assert not replica.may_campaign
+
+
+def test_a_leader_reads_in_its_term_and_forgets_the_proposal_of_an_applied_split(replica):
+    assert replica.reader.term == replica.raft.term
+    assert replica.proposer.propose_split(b"split", 0.0, ReadyBuilder())
+    replica.request_tracker.split_applied(replica.raft.last_index, ReadyBuilder(), moved=False)
+    assert not replica.proposer.proposals.has_split
+
+
+def test_an_unwatch_gets_no_reply_when_leadership_ends(replica):
+    replica.submit(NEAR, [make(1, Kind.UNWATCH), make(2, Kind.READ)])
+    replica.request_tracker.stop_leading(turn := ReadyBuilder())
+    assert list_outcomes(turn) == [(2, "NOT_LEADER")]

@@ -737,3 +737,12 @@ def test_requeued_commands_precede_newer_ones_when_the_queue_is_emptied():
         [((NodeId("n1"), 1), [command(-3, "bob"), command(-2, "cleo"), command(-1, "ann")])], leader.now_ms
     )
     assert [each.id for _, operations in leader.admission.take_all().arrived for each in operations] == [-3, -2, -1, 0, 1]
+
+
+def test_an_overflow_takes_turns_between_the_principals_with_the_most_commands(monkeypatch) -> None:
+    monkeypatch.setattr("cluster.shard.proposals.admission.COMMANDS_MAX", 4)
+    leader = Leader()
+    for who in "ann", "bob":
+        leader.send(who, 4)
+    refused = leader.admission.refuse(leader.now_ms)
+    assert Counter(each.operation.principal for each in refused) == {"ann@acme": 2, "bob@acme": 2}

@@ -299,3 +299,32 @@ def test_in_doubt_the_period_restarts(lifetime, late_ms, fields, outcome, monkey
         "restarts at the election": endings.renewal(live, 50),
     }
     assert task.command(live, time_ms) == commands[outcome]
+
+
+@pytest.mark.parametrize(("state", "fired"), [("evicted", ["a"]), ("busy", [])])
+def test_an_alarm_that_outlasts_its_command_fires_again_unless_its_document_is_still_running(state, fired):
+    leader = Leader()
+    live = leader.add("a", 10)
+    (command,) = leader.run(10)
+    getattr(leader.documents, state).add(live.id)
+    leader.conclude(command)
+    assert leader.fire(11) == fired
+
+
+def test_the_index_is_read_no_faster_than_alarms_fire(monkeypatch):
+    monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 2)
+    leader = Leader()
+    for key in "abcdefgh":
+        leader.add(key, 10, 10)
+    read = set()
+    list_due = leader.documents.due
+
+    def due(after, until_ms, limit):
+        page = list_due(after, until_ms, limit)
+        read.update(page if until_ms == 10 else ())  # the others only look up the next due time
+        return page
+
+    leader.documents.due = due
+    for count in 2, 4, 4, 6, 6, 8:
+        assert len(leader.task.take(0.0, 10)) == 2
+        assert len(read) == count

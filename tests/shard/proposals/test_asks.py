@@ -463,3 +463,84 @@ def test_a_backlog_starts_when_an_ask_returns_to_an_empty_queue(returns_by):
     elif returns_by == "rejected release":
         leader.task.run_releases(ONE, leader.build(release=[("a", "a1")]), leader.now_ms, leader.turn)
     assert leader.task.progress(leader.now_ms + 7) == {("shop", MAILER): Progress(0, 0, 1, 7)}
+
+
+def with_undecided_gate():
+    """Return a leader that has twice found the gate of the ask `a1` undecided."""
+    leader = Leader()
+    leader.ask("a1").instance.pending.gated = True
+    leader.admitted = None
+    assert [leader.take(), leader.take()] == [[], []]
+    return leader
+
+
+def test_each_request_retries_an_undecided_gate():
+    leader = with_undecided_gate()
+    leader.admitted = True
+    assert leader.take() == ["a1"]
+
+
+@pytest.mark.parametrize(("passed_ms", "taken"), [(LATER_MS - 1, []), (LATER_MS, ["a1"])])
+def test_after_a_slice_without_an_ask_requests_retry_no_gate_for_one_interval(passed_ms, taken, monkeypatch):
+    leader = with_undecided_gate()
+    with monkeypatch.context() as patch:
+        patch.setattr(slice_budget.SliceBudget, "take_row", lambda budget: False)
+        assert leader.send(take=1) == asks.LeasedWork(more=True)
+    assert leader.take() == []
+
+    leader.now_ms += passed_ms
+    assert leader.take() == []
+    leader.admitted = True
+    assert leader.take() == taken
+
+
+def test_a_waiting_worker_is_told_of_other_asks_only_when_the_wait_for_code_is_over():
+    leader = Leader()
+    leader.ask("a1")
+    leader.documents.errors[A] = CodeMissing("it is being fetched")
+    leader.wait()
+    leader.ask("b1")
+    assert leader.advance() == {}
+    assert leader.advance(CODE_WAIT_MS + LATER_MS) == {ONE: "more"}
+
+
+def test_a_queue_waits_again_for_the_code_of_each_document():
+    leader = Leader()
+    for key in "ab":
+        leader.ask(f"{key}1")
+        leader.documents.errors = {("shop", key): CodeMissing("it is being fetched")}
+        if key == "b":
+            leader.ask("c1")
+        assert leader.take() == []
+        leader.documents.errors = {}
+        assert leader.take(take=1, lease_ms=LEASE_MS_MAX) == [f"{key}1"]
+        leader.now_ms += CODE_WAIT_MS
+
+
+def test_a_new_leader_finds_the_asks_of_a_busy_document_that_the_index_lacks():
+    leader = Leader()
+    leader.ask("a1", announced=False)
+    leader.documents.asking = lambda *_: []
+    leader.documents.busy = {A}
+    assert leader.take() == ["a1"]
+
+
+def test_a_rejected_request_offers_its_released_ask_once_the_wait_for_code_is_over():
+    leader = Leader()
+    leader.ask("b1")
+    assert leader.take(TWO, lease_ms=LEASE_MS_MAX) == ["b1"]
+    leader.ask("a1")
+    leader.documents.errors[A] = CodeMissing("it is being fetched")
+    leader.wait()
+    leader.task.run_releases(TWO, leader.build(release=[("b", "b1")]), leader.now_ms + CODE_WAIT_MS, leader.turn)
+    assert [read_reply(reply) for reply in leader.turn.replies[ONE]] == [asks.LeasedWork(more=True)]
+
+
+def test_an_ask_behind_the_cursor_is_found_although_the_list_was_full(monkeypatch):
+    monkeypatch.setattr(asks, "LISTED_MAX", 1)
+    monkeypatch.setattr(asks, "READ_KEYS", 2)
+    leader = Leader()
+    leader.ask("b1", "c1", "d1", announced=False)
+    assert leader.take(take=1) == ["b1"]
+    leader.ask("a1")
+    assert leader.take() == ["c1", "d1", "a1"]

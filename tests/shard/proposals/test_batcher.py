@@ -11,6 +11,7 @@ import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
 from cluster.documents.edition_rules import FILES_IN_ANSWERS
+from cluster.documents.fibers import FIBERS
 from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Limits, LinkUses
 from cluster.errors import (
     AskClosed,
@@ -20,6 +21,7 @@ from cluster.errors import (
     InvalidPayload,
     StorageDamaged,
     StorageError,
+    TooLarge,
     UploadLost,
 )
 from cluster.foundation.empty import NO_ENTRIES
@@ -45,16 +47,22 @@ from cluster.shard.model.entries import (
     decode_entry,
 )
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
-from cluster.shard.model.link_freshness import AccessChecks, Unconfirmed
+from cluster.shard.model.link_freshness import AccessChecks, Unconfirmed, Undecided
+from cluster.shard.model.parked import DocumentLoading
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
+from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
-from cluster.shard.scheduling.permits import Job, Permits, Wait
+from cluster.shard.proposals.roles.commands import with_verdicts
+from cluster.shard.proposals.validations import Inputs, Validations
+from cluster.shard.scheduling.permits import Job, MustWait, Permits, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
+from tests.documents.pauses import pausing
 from tests.node.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import failure_of
+from tests.shard.lone_replica import raising
 from tests.shard.parts import SHARD, STREAM, TALLY, Parts, with_tally
 
 
@@ -825,7 +833,9 @@ def test_a_rejection_reflects_the_state_at_the_time_of_confirmation() -> None:
     assert ("deleted" in failure_of(reply).message, entries) == (True, [])
 
 
-@pytest.mark.parametrize("error", [DocumentCold("cold"), Unconfirmed("waits"), InvalidPayload("invalid")])
+@pytest.mark.parametrize(
+    "error", [DocumentCold("cold"), Unconfirmed("waits"), InvalidPayload("invalid"), MustWait(Wait(("tally", "a")))]
+)
 def test_a_step_ends_when_operations_that_are_set_aside_have_used_its_budget(error, monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
     make_loading_fail(monkeypatch, "find", error)
@@ -842,3 +852,196 @@ def test_an_entry_records_the_pins_and_causes_of_its_commands(monkeypatch: pytes
     operations.append(Operation(2, Kind.DELETE, "tally", "a", "document:tally/b@moot", cause=cause))
     ((payload, _, _),) = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).entries
     assert (decode_entry(payload).pins, decode_entry(payload).causes) == ({1: (1, False), 2: (2, True)}, [cause])
+
+
+def make_batch(parts: Parts, *operations: Operation, **more):
+    return parts.batcher.make_entries([(STREAM, list(operations))], parts.now_ms, ReadyBuilder(), **more)
+
+
+def list_sizes(made) -> list[int]:
+    return [len(commands) for _, _, commands in made.entries]
+
+
+def payload_of(size: int) -> bytes:
+    """A canonical payload of exactly this size."""
+    return b'{"%b":1}' % (b"x" * (size - 6))
+
+
+@pytest.mark.parametrize(("size", "commands"), [(SMALL_BYTES - 1, 2), (SMALL_BYTES, 1)])
+def test_the_gate_is_asked_before_a_large_message_is_decoded_even_after_a_small_one(size: int, commands: int) -> None:
+    operations = [Operation(1, Kind.SEND, "tally", "a", "eve@outside", "add", each) for each in (b"{}", payload_of(size))]
+    assert list_sizes(make_batch(ready(), *operations)) == [commands]
+
+
+def test_the_gate_is_not_asked_before_large_claims_are_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    accept_any_payload(monkeypatch)
+    claims = Operation(1, Kind.SEND, "tally", "a", "eve@outside", IDENTIFY_CHANNEL, payload_of(SMALL_BYTES))
+    assert ready().batcher.check_payload(claims, IDENTIFY_CHANNEL, TALLY) == claims.payload
+
+
+def test_a_former_leader_keeps_no_refused_payload(decoded: list[int]) -> None:
+    parts = ready()
+    invalid = parts.operation(Kind.SEND, "a", "add", b"[" * SMALL_BYTES)
+    for _ in range(2):
+        make_batch(parts, invalid)
+        parts.batcher.reset()
+    assert decoded == [SMALL_BYTES] * 2
+
+
+@pytest.mark.parametrize(
+    ("limit", "size", "sizes"),
+    [
+        ("ENTRY_BYTES_MAX", 300, [2]),
+        ("ENTRY_BYTES_MAX", 301, [1, 1]),
+        ("COMMAND_BYTES_MAX", 300, [2]),
+        ("COMMAND_BYTES_MAX", 301, [1]),
+    ],
+)
+def test_a_command_may_be_exactly_as_large_as_a_limit(limit: str, size: int, sizes: list[int], monkeypatch) -> None:
+    monkeypatch.setattr(batcher, limit, 300)
+    parts = ready()
+    operations = [parts.operation(Kind.SEND, "a", "add"), parts.operation(Kind.SEND, "a", "refuse", payload_of(size))]
+    assert list_sizes(make_batch(parts, *operations)) == sizes
+
+
+def test_a_step_makes_only_so_many_entries_of_slow_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(Scheduler().shares), "measured_ms", lambda *_: batcher.ENTRY_MS)
+    parts = ready()
+    parts.apply(parts.create("b"))
+    operations = [parts.operation(Kind.SEND, key, "add") for key in "ab" * ENTRIES_AT_ONCE]
+    assert list_sizes(make_batch(parts, *operations, may_be_long=True)) == [1] * ENTRIES_AT_ONCE
+
+
+def test_the_defaults_of_a_payload_count_toward_the_values_of_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batcher, "DECODED_AT_ONCE", SMALL_BYTES)
+    monkeypatch.setattr(TallyProgram, "check_sent", lambda *_: payload_of(SMALL_BYTES * (batcher.BYTES_OF_DEFAULT + 1)))
+    parts = ready()
+    operation = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
+    assert make_batch(parts, operation, operation).left == [(STREAM, [operation])]
+
+
+def test_a_paused_validation_ends_the_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Validations, "advance", lambda *_: None)
+    parts = ready()
+    large = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
+    other = parts.operation(Kind.CREATE, "b")
+    made = make_batch(parts, large, other, permits=Permits(Scheduler(), SHARD, lambda name: None))
+    assert ([operation for _, operation, _ in made.waiting], made.left) == ([large], [(STREAM, [other])])
+
+
+def test_a_paused_validation_is_dropped_if_its_message_no_longer_needs_it() -> None:
+    parts = ready()
+    operation = parts.operation(Kind.SEND, "a", "add")
+    older = SimpleNamespace(check_sent=lambda *_: FIBERS.pause())
+    with pausing(lambda: False):
+        parts.batcher.validations.advance(operation, Inputs(older, "add", operation.payload, None))
+        assert len(FIBERS.paused) == 1
+        assert (list_sizes(make_batch(parts, operation)), len(FIBERS.paused)) == ([1], 0)
+
+
+@pytest.mark.parametrize("can_wait", [False, True])
+def test_a_large_document_is_loaded_in_slices_only_if_its_message_can_wait(can_wait: bool, monkeypatch) -> None:
+    def find(cache: DocumentCache, space: str, key: str, waits: bool = False):
+        if waits:
+            raise DocumentLoading(live.id)
+        return live
+
+    parts = ready()
+    live = parts.live("a")
+    monkeypatch.setattr(DocumentCache, "find", find)
+    permits = Permits(Scheduler(), SHARD, lambda name: None) if can_wait else None
+    made = make_batch(parts, parts.operation(Kind.SEND, "a", "add"), permits=permits)
+    assert ([wait for _, _, wait in made.waiting], list_sizes(made)) == (([Wait(live.id)], []) if can_wait else ([], [1]))
+
+
+def test_a_costly_message_to_a_missing_document_is_measured_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TallyProgram, "creates_missing", True)
+    monkeypatch.setattr(batcher, "DECODED_AT_ONCE", 100)
+    monkeypatch.setattr(batcher, "check_message", raising(TooLarge("too many defaults")))
+    monkeypatch.setattr(batcher, "is_costly", lambda *_: True)
+    parts = ready()
+    operation = parts.operation(Kind.SEND, "b", "add", MANY)
+    assert make_batch(parts, operation, operation).left == [(STREAM, [operation])]
+    assert failure_of(parts.batcher.refusal_of(operation)).message == "too many defaults"
+
+
+def test_a_large_answer_to_a_missing_document_is_not_decoded() -> None:
+    parts = ready()
+    with pytest.raises(AskClosed):
+        parts.batcher.check_asked(parts.operation(Kind.ANSWER, "never", payload=bytes(SMALL_BYTES)))
+
+
+def test_an_entry_records_the_limits_of_its_own_spaces() -> None:
+    parts = ready()
+    parts.metadata.settings.limits = {"tally": Limits(), "other": Limits()}
+    assert decode_entry(parts.batcher.entry_of([parts.add("a", 1)], 1)[0]).limits == {"tally": Limits()}
+
+
+def test_a_background_command_follows_the_upgrade_of_its_document() -> None:
+    parts = ready()
+    deployed(parts, b"tally 2")
+    ((_, _, commands),) = make_batch(parts, jobs=[Job(parts.add("a", 1), -1, [])]).entries
+    assert [command.kind for command in commands] == [CommandKind.UPGRADE, CommandKind.SEND]
+
+
+VERDICTS = {f"orgs.is_agent/{'o' * 100}": True}
+
+
+@pytest.fixture
+def with_roles(monkeypatch: pytest.MonkeyPatch) -> Parts:
+    """Parts in which every principal has `VERDICTS`."""
+    parts = ready()
+    roles = SimpleNamespace(uses=LinkUses(), sources=lambda prefixes: list(VERDICTS), verdicts_of=lambda who: VERDICTS)
+    monkeypatch.setattr(TallyInstance, "roles", roles)
+    monkeypatch.setattr(type(parts.metadata), "semantics", SEMANTICS)
+    parts.checks.roles = SimpleNamespace(
+        check=lambda *_: VERDICTS, check_order=lambda operation: None, undecided=lambda operation: Undecided()
+    )
+    return parts
+
+
+def test_messages_and_connections_are_logged_with_their_verdicts(with_roles: Parts) -> None:
+    kinds = [(CommandKind.ALARM, "a"), (CommandKind.CONNECT, "a"), (CommandKind.CONNECT, "evicted")]
+    jobs = [Job(with_roles.command(kind, key), -1, []) for kind, key in kinds]
+    ((payload, _, _),) = make_batch(with_roles, with_roles.operation(Kind.SEND, "a", "add"), jobs=jobs).entries
+    assert decode_entry(payload).verdicts == {1: VERDICTS, 3: VERDICTS}
+
+
+def test_verdicts_count_toward_the_size_of_an_entry(with_roles: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batcher, "ENTRY_BYTES_MAX", 200)
+    job = Job(with_verdicts(with_roles.add("a", 1), VERDICTS), -1, [])
+    assert list_sizes(make_batch(with_roles, jobs=[job, job])) == [1, 1]
+
+
+@pytest.mark.parametrize(("has_task", "is_spent", "undecided"), [(True, False, 2), (False, False, 1), (True, True, 1)])
+def test_a_stream_continues_behind_an_undecided_operation_only_with_a_task_and_a_budget(
+    with_roles: Parts, has_task: bool, is_spent: bool, undecided: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(slice_budget.SliceBudget, "is_spent", is_spent)
+    with_roles.checks.roles.check = raising(Undecided())
+    if not has_task:
+        with_roles.checks.roles = None
+    operation = with_roles.operation(Kind.SEND, "a", "add")
+    made = make_batch(with_roles, operation, operation)
+    assert (len(made.undecided), len(made.left)) == (undecided, 2 - undecided)
+
+
+@pytest.mark.parametrize(
+    ("kind", "key", "waits"),
+    [(Kind.SEND, "a", True), (Kind.SEND, "b", True), (Kind.CREATE, "c", True), (Kind.CREATE, "b", False)],
+)
+def test_only_a_racing_creation_passes_its_senders_undecided_operations(with_roles: Parts, kind, key, waits) -> None:
+    make_batch(with_roles, with_roles.operation(Kind.CREATE, "b"))
+    with_roles.checks.roles.check_order = raising(Undecided())
+    made = make_batch(with_roles, with_roles.operation(kind, key, "add" if kind == Kind.SEND else ""))
+    assert (len(made.undecided), len(made.entries)) == (waits, not waits)
+
+
+@pytest.mark.parametrize(("key", "waits"), [("new", True), ("deleted", True), ("a", False)])
+def test_a_message_waits_for_the_creation_that_decides_the_keys_of_its_roles(key: str, waits: bool, monkeypatch) -> None:
+    parts = ready()
+    parts.apply(parts.create("deleted"), parts.command(CommandKind.DELETE, "deleted", "-delete", principal="root@acme"))
+    make_batch(parts, parts.operation(Kind.CREATE, key))
+    monkeypatch.setattr(TallyProgram, "has_roles", True)
+    made = make_batch(parts, parts.operation(Kind.SEND, key, "add"))
+    assert (len(made.undecided), len(made.entries)) == (waits, not waits)

@@ -38,11 +38,11 @@ class Leader:
     def __init__(self, *, may_overdraw=False):
         self.documents, self.turn, self.now_ms, self.retried, self.ended = Documents(), ReadyBuilder(), 1_000.0, [], []
         self.watches, self.leader_tasks = {}, self
-        fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
+        self.fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
         parts = (self.documents, self.documents.damage, self.documents.checks)
         self.freshness, self.totals = self.documents.checks.get_freshness(), None
         self.links = Links(*parts, NO_OBSERVER, lambda: may_overdraw)
-        self.guard = LinkGuard(*parts, fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
+        self.guard = LinkGuard(*parts, self.fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
         self.run()
 
     def get(self, kind):
@@ -400,3 +400,52 @@ def test_a_new_leader_finds_the_documents_with_link_handlers_and_pauses_between_
     assert (Links.waits(leader.documents), task.urgent) == (True, True)
     task.take(0.0)
     assert ([each.key for each in task.operations], task.deadline_ms) == (["x"], links.WAKING_PAUSE_MS)
+
+
+def test_the_update_of_a_busy_document_is_proposed_after_a_pause():
+    leader = Leader()
+    leader.follow("a", "x")
+    leader.documents.busy.add(A)
+    leader.receive("x", 2)
+    assert leader.run() == []
+    leader.documents.busy.clear()
+    assert [len(leader.run(passed_ms)) for passed_ms in (PAUSE_MS - 1, 1)] == [0, 1]
+
+
+def test_a_document_whose_new_code_has_link_handlers_receives_updates_while_it_is_evicted():
+    leader = Leader()
+    live = leader.follow("a", "x", uses=NO_LINK_USES)
+    live.upgraded_index = 5
+    live.instance.links.wakes = True
+    leader.links.on_change(live)
+    leader.run()
+    leader.documents.evicted.add(A)
+    leader.receive("x", 2)
+    assert [command.key for command in leader.run()] == ["a"]
+
+
+def test_subscribers_whose_values_depend_on_a_link_learn_of_its_freshness():
+    leader = Leader()
+    changed = set()
+    leader.fanout.subscribers = SimpleNamespace(depends_on_links=lambda name: name == A, note_change=changed.add)
+    for key in "ab":
+        leader.follow(key, key)
+    assert changed == {A}
+
+
+def test_a_shared_watch_is_opened_before_the_links_of_documents():
+    leader = Leader()
+    counted = SimpleNamespace(sources={".card/x"}, followed={}, note_source=lambda *_: None, note_document=lambda *_: None)
+    leader.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
+    leader.add("a", "y", uses=NO_LINK_USES)
+    leader.freshness.requested[CARD] = None
+    assert (leader.run(), leader.sent) == ([], ["+x", "+y"])
+
+
+def test_the_failures_of_a_documents_link_keys_are_reported():
+    leader = Leader()
+    reported = []
+    observer = SimpleNamespace(report_read_failures=lambda live, who: reported.append((live.id, who)))
+    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer, lambda: False)
+    task.on_change(leader.add("a", followed=False))
+    assert reported == [(A, None)]

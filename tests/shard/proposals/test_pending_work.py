@@ -11,6 +11,7 @@ from cluster.ids import DocumentId
 from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.proposals import pending_work as walk_module
 from cluster.shard.proposals.pending_work import LATER_MS, PendingWorkScanner
+from tests.shard.lone_replica import raising
 from tests.shard.parts import Parts
 
 KEYS = ["a", "b", "c", "d", "e"]
@@ -102,3 +103,27 @@ def test_only_a_busy_document_is_visited_again(parts: Parts, monkeypatch: pytest
     monkeypatch.undo()
     assert [keys(walk.take(now_ms)) for now_ms in (LATER_MS, 2 * LATER_MS)] == ["d", ""]
     assert walk.due_ms == math.inf
+
+
+def test_documents_in_memory_are_visited_in_batches_too(parts: Parts) -> None:
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, lambda: [("tally", key) for key in "cba"])
+    assert [keys(walk.take(0.0)) for _ in range(2)] == ["ab", "c"]
+
+
+def test_an_unreadable_document_is_reported_as_damage(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(parts.cache), "find", raising(StorageDamaged("bad")))
+    walk = PendingWorkScanner(parts.cache, parts.damage, index, list)
+    assert (walk.take(0.0), parts.damage.unreadable) == ([], "bad")
+
+
+def test_a_document_that_stays_busy_is_tried_once_in_each_round(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+    def find(cache: object, space: str, key: str) -> object:
+        tried.append(key)
+        raise DocumentBusy(DocumentId(space, key))
+
+    tried: list[str] = []
+    monkeypatch.setattr(type(parts.cache), "find", find)
+    walk = PendingWorkScanner(parts.cache, parts.damage, lambda after, most: [], lambda: [("tally", "a")])
+    for number in range(3):
+        walk.take(number * LATER_MS)
+    assert tried == ["a"] * 3

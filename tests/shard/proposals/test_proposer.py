@@ -13,12 +13,15 @@ from cluster.ids import SYSTEM_SHARD
 from cluster.raft.effects import Ticket
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
+from cluster.shard.model.link_freshness import Unconfirmed, Undecided
+from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import in_flight
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.proposer import FEW, QUICK_MS, UNAPPLIED_MAX, Proposer
 from cluster.shard.scheduling.handler_costs import IDLE_MS
 from cluster.shard.scheduling.scheduler import Scheduler
+from tests.shard.lone_replica import raising
 from tests.shard.parts import SHARD, STREAM, with_tally
 from tests.shard.proposals.documents import take_failures
 
@@ -294,3 +297,28 @@ def test_commands_wait_for_the_viewers_of_their_document(views, sizes):
         replica.proposer.proposals.admission.resume(("tally", "a"))
     replica.propose()
     assert sum(sizes + replica.apply()) == 3
+
+
+def test_a_batch_follows_an_uncommitted_one_at_the_time_that_raft_allows():
+    replica = Replica()
+    proposer = replica.proposer
+    replica.propose(messages=1)
+    replica.raft.next_proposal_ms = 10.0
+    for replica.stepped_ms, must_wait, deadline_ms in (9.0, True, 10.0), (10.0, False, math.inf):
+        assert (proposer.must_wait, proposer.deadline_ms) == (must_wait, deadline_ms)
+
+    proposer.fail_in_flight(replica.turn)
+    assert proposer.must_wait, "entries that this leader no longer tracks must commit first"
+
+
+@pytest.mark.parametrize(
+    ("error", "function"),
+    [(DocumentCold("cold"), "await_reloads"), (Unconfirmed(), "await_links"), (Undecided(), "await_roles")],
+)
+def test_an_operation_that_is_set_aside_waits_for_what_it_lacks(error, function, monkeypatch):
+    replica = Replica()
+    waiting = []
+    monkeypatch.setattr(type(replica.cache), "find", raising(error))
+    monkeypatch.setattr(f"cluster.shard.proposals.proposer.{function}", lambda replica, each, turn: waiting.extend(each))
+    replica.propose(messages=1)
+    assert ([(stream, operation.key) for stream, operation in waiting], replica.raft.last_index) == ([(STREAM, "a")], 0)

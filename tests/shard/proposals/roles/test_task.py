@@ -1,0 +1,336 @@
+"""Tests for how a leader obtains, keeps and withdraws verdicts. tests/node/core/roles covers whole clusters."""
+
+import math
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from cluster.documents.handlers.links import Update
+from cluster.documents.runtime import ADOPT_CHANNEL, LinkUses
+from cluster.documents.verdicts import guest_key
+from cluster.errors import ClusterError, NotLeader, Unavailable
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.ids import Principal
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import RULES, SEMANTICS
+from cluster.shard.model.link_freshness import GRACE_MS, Undecided
+from cluster.shard.proposals.roles import task
+from cluster.shard.proposals.roles.task import IDLE_MS, RoleTask, await_roles
+from cluster.shard.reads import permit_table
+from cluster.shard.reads.subscribers import SubscribeOrder
+from cluster.shard.reads.waiting_watches import WaitingWatches
+from tests.shard.proposals.documents import ONE, Documents, take_failures
+
+ANN, BOB, CY, GUEST = "ann@acme", "bob@acme", "cy@acme", "gus@acme"
+AGENT, MEMBER = "orgs.is_agent/o", "orgs.is_member/o"
+A = ("shop", "a")
+
+
+class Roles:
+    """The roles of one document, whose field `org` holds the key of their source. See `runtime.Roles`."""
+
+    def __init__(self, sources):
+        prefixes = frozenset(source.partition("/")[0] for source in sources)
+        self.uses = LinkUses(prefixes, prefixes, prefixes, of_request=lambda channel, payload: prefixes)
+        self.needs = LinkUses(of_request=lambda channel, payload: prefixes if channel == "note" else frozenset())
+        self.watched = None
+        self.org = "o"
+        self.given = {}
+
+    def sources(self, prefixes):
+        return sorted(f"{prefix}/{self.org}" for prefix in prefixes)
+
+    def set_verdict(self, who, source, verdict):
+        self.given.pop((str(who), source), None)
+        if verdict is not None:
+            self.given[str(who), source] = verdict
+
+
+class Viewers:
+    """A stand-in for `Fanout`: the principals that watch the document `a`."""
+
+    def __init__(self):
+        self.watching = set()
+
+    @property
+    def documents(self):
+        return {A} if self.watching else set()
+
+    def is_viewer(self, name, who):
+        return str(who) in self.watching
+
+    def end_watches_of(self, name, who, error, turn):
+        self.watching.discard(str(who))
+
+    def end_viewers(self, name, error, turn, *, lost):
+        self.watching.clear()
+
+
+class Leader:
+    """A leader with the document `a`, whose gate admits BOB even without a role. It steps its task only on request.
+
+    subscriptions: the ID of each open subscription, by principal and source.
+    """
+
+    def __init__(self, *sources):
+        self.documents = Documents()
+        self.documents.busy = {}
+        self.roles = Roles(sources or [AGENT])
+        self.live = self.documents.add("a")
+        self.live.instance = SimpleNamespace(
+            roles=self.roles,
+            admits=lambda who: str(who) == BOB,
+            adopted_guest=lambda payload: Principal.parse(GUEST),
+        )
+        self.viewers = Viewers()
+        self.metadata = SimpleNamespace(semantics=SEMANTICS)
+        self.turn = ReadyBuilder()
+        self.retried = []
+        self.subscriptions = {}
+        self.now_ms = 0.0
+        documents = self.documents
+        self.task = RoleTask(
+            documents, documents.damage, documents.checks, self.metadata, self.viewers, WaitingWatches(), self.retried.extend
+        )
+
+    def check(self, who=ANN, kind=Kind.SEND, channel="say"):
+        return outcome_of(self.task.check, self.live.instance, make(who, kind, channel))
+
+    def advance(self, passed_ms=0):
+        self.now_ms += passed_ms
+        if self.task.step_ms <= self.now_ms:
+            self.task.step(self.now_ms, 0, self.turn)
+        for operation in self.task.operations:
+            order = msgspec.json.decode(operation.payload, type=SubscribeOrder)
+            source = f"{operation.space}.{order.export}/{operation.key}"
+            if operation.kind == Kind.WATCH:
+                self.subscriptions[order.caller, source] = operation.id
+            else:
+                del self.subscriptions[order.caller, source]
+        self.task.operations.clear()
+
+    def decide(self, verdict, who=ANN, source=AGENT):
+        self.advance()
+        body = msgspec.json.encode(Update("", 1, 1, present=verdict))
+        self.task.on_responses([Delta(self.subscriptions[who, source], 0, 0, 1, 1, body=body)], self.now_ms)
+        self.advance()
+
+    def obtain(self, verdict, who=ANN):
+        """Give the document a principal's verdict."""
+        assert self.check(who) == "waits"
+        self.decide(verdict, who)
+        assert self.check(who) == {AGENT: verdict}
+
+    @property
+    def subscribed(self):
+        return {who for who, _ in self.subscriptions}
+
+
+def make(who=ANN, kind=Kind.SEND, channel="say"):
+    return Operation(1, kind.value, *A, who, channel)
+
+
+def outcome_of(function, *arguments):
+    try:
+        return function(*arguments)
+    except Undecided:
+        return "waits"
+    except ClusterError as error:
+        return error.message
+
+
+def unconfirmed(prefix):
+    return f"access depends on {prefix}, which cannot be confirmed at the moment"
+
+
+def test_an_operation_waits_until_all_of_its_verdicts_have_arrived():
+    leader = Leader(AGENT, MEMBER)
+    assert leader.check() == "waits"
+    leader.decide(False)
+    assert (leader.check(), leader.roles.given) == ("waits", {})
+    leader.decide(True, source=MEMBER)
+    assert leader.check() == {AGENT: False, MEMBER: True}
+    assert leader.roles.given == {(ANN, AGENT): False, (ANN, MEMBER): True}
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_only_the_senders_later_commands_wait_behind_an_undecided_operation(is_queued):
+    leader = Leader()
+    if is_queued:
+        leader.task.wait(ONE, make(), briefly=False)
+    else:
+        leader.check()
+    assert [outcome_of(leader.task.check_order, make(who)) for who in (ANN, BOB)] == ["waits", None]
+
+
+def test_a_silent_source_fails_only_the_operations_that_need_its_verdict():
+    leader = Leader(AGENT, MEMBER)
+    for who in ANN, BOB:
+        leader.check(who)
+    leader.task.wait(ONE, make(), briefly=False)
+    leader.advance()
+    leader.advance(GRACE_MS - 1)
+    assert leader.retried == []
+    leader.advance(1)
+    assert leader.retried == [(ONE, make())]
+
+    error = unconfirmed("orgs.is_agent")
+    assert [leader.check(ANN), leader.check(BOB), leader.check(BOB, channel="note")] == [error, {}, error]
+    assert outcome_of(leader.task.verdict, make(BOB), MEMBER) == unconfirmed("orgs.is_member")
+
+
+@pytest.mark.parametrize(
+    ("kind", "channel", "adopts"),
+    [(Kind.SEND, ADOPT_CHANNEL, True), (Kind.SEND, "say", False), (Kind.READ, ADOPT_CHANNEL, False)],
+)
+def test_only_an_adoption_carries_the_verdicts_of_a_guest(kind, channel, adopts):
+    leader = Leader()
+    leader.obtain(True)
+    leader.obtain(False, GUEST)
+    of_guest = {guest_key(Principal.parse(GUEST), AGENT): False} if adopts else {}
+    assert leader.check(ANN, kind, channel) == {AGENT: True, **of_guest}
+
+
+def test_an_earlier_log_version_permits_neither_verdicts_nor_requests_for_them():
+    leader = Leader()
+    leader.obtain(True)
+    leader.metadata.semantics = max(version for version in RULES if not RULES[version].verdicts)
+    error = "this node has not learned of the document's deployment yet"
+    assert [leader.check(), outcome_of(leader.task.verdict, make(BOB), AGENT)] == [error, error]
+    assert not leader.task.prepare_gate(leader.roles, A, Principal.parse(BOB), lambda name, who: None)
+    leader.advance()
+    assert leader.subscribed == {ANN}
+
+
+def test_watches_restart_only_when_their_sources_have_changed():
+    leader = Leader()
+    leader.obtain(True)
+    assert leader.roles.watched is None
+    leader.check(kind=Kind.WATCH)
+    leader.viewers.watching = {ANN}
+    for org, watching in ("o", {ANN}), ("other", set()):
+        leader.roles.org = org
+        leader.task.on_change(leader.live, leader.turn)
+        assert leader.viewers.watching == watching
+
+
+@pytest.mark.parametrize("event", ["removed", "deposed"])
+def test_a_document_loses_a_verdict_and_its_watches_once_the_verdict_is_not_maintained(event):
+    leader = Leader()
+    leader.obtain(True)
+    leader.viewers.watching = {ANN, BOB}
+    if event == "removed":
+        leader.decide(False)
+    else:
+        leader.task.end(NotLeader("deposed"), "n2", leader.turn)
+    assert (leader.roles.given, leader.viewers.watching) == ({}, {BOB})
+
+
+def test_an_ask_is_reconsidered_when_the_verdict_of_its_recipient_arrives():
+    leader = Leader()
+    reconsidered = []
+    arguments = (leader.roles, A, Principal.parse(ANN), lambda *pair: reconsidered.append(pair))
+    assert not leader.task.prepare_gate(*arguments)
+    leader.decide(True)
+    assert (reconsidered, leader.task.prepare_gate(*arguments)) == ([(A, ANN)], True)
+
+
+def test_a_failed_subscription_is_reopened_and_its_verdict_lasts_for_the_grace_period(monkeypatch):
+    monkeypatch.setattr(permit_table, "PERMITS_MAX", 1)
+    leader = Leader()
+    leader.obtain(True)
+    failed = leader.subscriptions.pop((ANN, AGENT))
+    leader.task.on_responses([Reply(failed, failure=failure_of(Unavailable("no leader")))], leader.now_ms)
+    leader.advance()
+    leader.advance(GRACE_MS - 1)
+    assert leader.check() == {AGENT: True}
+    leader.advance(1)
+    assert leader.check() == unconfirmed("orgs.is_agent")
+    leader.decide(True)
+    assert leader.check() == {AGENT: True}
+
+
+@pytest.mark.parametrize("is_viewer", [False, True])
+def test_a_permit_without_a_viewer_is_closed_after_a_whole_idle_period(is_viewer):
+    leader = Leader()
+    leader.obtain(True)
+    leader.viewers.watching = {ANN} if is_viewer else set()
+    for is_open in True, is_viewer:
+        assert leader.task.step_ms == leader.now_ms + IDLE_MS
+        leader.advance(IDLE_MS)
+        assert (bool(leader.subscribed), bool(leader.roles.given), leader.task.at_rest) == (is_open, is_open, not is_open)
+
+
+@pytest.mark.parametrize(("used_ms", "is_open"), [(0, False), (1, True)])
+def test_a_permit_that_no_document_holds_stays_open_for_an_idle_period_after_its_use(used_ms, is_open):
+    leader = Leader()
+    leader.check()
+    leader.advance()
+    leader.advance(used_ms)
+    leader.decide(True)
+    leader.advance(IDLE_MS - used_ms)
+    assert bool(leader.subscribed) == is_open
+
+
+def fill(monkeypatch, verdicts):
+    """Return a leader whose table is full with these verdicts, at the moment when they may be evicted."""
+    monkeypatch.setattr(permit_table, "PERMITS_MAX", len(verdicts))
+    leader = Leader()
+    for who, verdict in verdicts.items():
+        leader.obtain(verdict, who)
+    leader.now_ms = GRACE_MS
+    leader.task.step(leader.now_ms, 0, leader.turn)
+    return leader
+
+
+def test_a_full_table_evicts_no_permit_that_was_just_used(monkeypatch):
+    leader = fill(monkeypatch, {ANN: True})
+    leader.check(ANN)
+    assert "permits of documents can be in use" in leader.check(BOB)
+
+
+@pytest.mark.parametrize("event", ["used", "admitted"])
+def test_a_full_table_evicts_the_least_recently_used_permit_if_none_is_denied(event, monkeypatch):
+    leader = fill(monkeypatch, {ANN: True, BOB: event == "used"})
+    if event == "used":
+        leader.check(ANN)
+    else:
+        leader.decide(True, BOB)
+    leader.task.step(2 * GRACE_MS, 0, leader.turn)
+    leader.check(CY)
+    leader.advance(GRACE_MS)
+    assert leader.subscribed == {CY, ANN if event == "used" else BOB}
+
+    for _ in range(3):
+        leader.advance(IDLE_MS)
+    assert (leader.subscribed, leader.task.step_ms) == (set(), math.inf)
+
+
+def test_watched_permits_do_not_hide_the_others_from_eviction(monkeypatch):
+    monkeypatch.setattr(task, "EXAMINED_MAX", 1)
+    leader = fill(monkeypatch, {ANN: True, BOB: True})
+    leader.viewers.watching = {ANN}
+    assert [leader.check(CY) == "waits" for _ in range(2)] == [False, True]
+    leader.advance()
+    assert leader.subscribed == {ANN, CY}
+
+
+@pytest.mark.parametrize(
+    ("serves", "has_tasks", "refusal", "reasons"),
+    [
+        (True, True, None, {2: "OVERLOADED"}),
+        (False, True, None, {1: "NOT_LEADER", 2: "NOT_LEADER"}),
+        (True, False, Unavailable("catching up"), {1: "UNAVAILABLE", 2: "UNAVAILABLE"}),
+    ],
+)
+def test_only_a_serving_leader_queues_operations_and_only_so_many(serves, has_tasks, refusal, reasons, monkeypatch):
+    monkeypatch.setattr(task, "WAITING_MAX", 1)
+    leader = Leader()
+    replica = SimpleNamespace(id=1, node="n1", leader_node="n2", serves=serves, access_checks=leader.documents.checks)
+    replica.health = SimpleNamespace(halted="", failed="")
+    replica.proposer = SimpleNamespace(refusal=lambda: refusal)
+    replica.leader_tasks = SimpleNamespace(alarms=object() if has_tasks else None, get=lambda kind: leader.task)
+    await_roles(replica, [(ONE, Operation(number, Kind.SEND, *A, ANN)) for number in (1, 2)], leader.turn)
+    assert {number: failure.reason for number, failure in take_failures(leader.turn).items()} == reasons

@@ -1,0 +1,155 @@
+"""Tests for the turns of one replica with a paused command. tests/node/core/test_preemption.py covers whole clusters."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.errors import ApplyHalted
+from cluster.foundation.session.operations import Kind
+from cluster.shard import preemption
+from cluster.shard.apply.applier import Applier
+from cluster.shard.apply_loop import apply_committed, finish_runs
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, ExtendedEntry, Isolation, LogCommand, encode_entry
+from cluster.shard.preemption import SLICES_ALONE, concerns_all
+from cluster.shard.proposals.leader_tasks import LeaderTasks
+from tests.documents.pauses import pausing
+from tests.node.core.replicas.aborting_cluster import A, replica_of
+from tests.node.core.replicas.pausing_cluster import PausingCluster
+from tests.shard.lone_replica import commit, list_outcomes, make, raising
+
+
+@pytest.fixture
+def cluster():
+    """One node, on which a command of `a` is paused."""
+    with pausing():
+        cluster = PausingCluster(nodes=1)
+        cluster.pause()
+        yield cluster
+
+
+@pytest.fixture
+def replica(cluster):
+    return replica_of(cluster.leader)
+
+
+def apply(replica):
+    """Take a turn in which the scheduler grants a slice to `a`, if that is busy."""
+    replica.services.scheduler.granted = replica.cache.busy.get(A)
+    apply_committed(replica, 0.0, turn := ReadyBuilder(), lambda: False)
+    assert replica.services.scheduler.granted is None, "a grant is for one turn"
+    return turn
+
+
+def test_of_the_entries_with_commands_only_purges_and_isolations_concern_all_documents():
+    def encode(kind, entry=ExtendedEntry, **more):
+        command = LogCommand(kind, "tally", "a", "", b"", "alice@acme", b"", 0, 0, b"")
+        return encode_entry(entry(SEMANTICS, 0, bytes(32), [command], **more))
+
+    isolation = Isolation(1, 0, "tally", "a", "bad", (1, 1), 0)
+    ordinary = [encode(CommandKind.SEND, Entry), encode(CommandKind.SEND, pins={0: (1, False)})]
+    special = [b"", encode(CommandKind.SEND, isolations=[isolation]), encode(CommandKind.PURGE)]
+    assert [concerns_all(payload) for payload in ordinary + special] == [False, False, True, True, True]
+
+
+@pytest.mark.parametrize(("idle_ms", "loads", "slices"), [(1, 0, SLICES_ALONE), (0, 0, 1), (1, 1, 1)])
+def test_a_run_gets_more_slices_only_while_no_other_document_is_in_use(cluster, replica, idle_ms, loads, slices, monkeypatch):
+    scheduler = replica.services.scheduler
+    monkeypatch.setattr(type(scheduler.lane), "active_until_ms", lambda *_: scheduler.clock() - idle_ms)
+    monkeypatch.setattr(replica.cache.budget, "loads", dict.fromkeys(range(loads)))
+    cluster.end_pause_after(2 * SLICES_ALONE - 1)
+    turns = 0
+    while replica.cache.busy:
+        apply(replica)
+        turns += 1
+    assert turns * slices == 2 * SLICES_ALONE
+
+
+def test_a_run_that_pauses_again_goes_behind_the_others(cluster, replica):
+    cluster.client().submit(Kind.SEND, "b", "halt")
+    scheduler = replica.services.scheduler
+    cluster.world.run_until(lambda: len(scheduler.busy) == 2)
+    first, second = scheduler.busy
+    assert not preemption.advance(replica, first, ReadyBuilder())
+    assert list(scheduler.busy) == [second, first]
+
+
+@pytest.mark.parametrize("leads", [True, False])
+def test_a_finished_command_is_stored_and_answered_once(cluster, replica, leads):
+    scheduler = replica.services.scheduler
+    assert replica.settled == replica.finished == replica.applied - 1
+    assert not replica.at_rest
+    outcomes = []
+    for _ in range(0 if leads else 2):
+        replica.request_tracker.stop_leading(turn := ReadyBuilder())
+        outcomes += list_outcomes(turn)
+
+    cluster.holding = set()
+    scheduler.notified.clear()
+    outcomes += list_outcomes(turn := apply(replica))
+    assert outcomes == [(1, "" if leads else "UNAVAILABLE")]
+    assert turn.complete == len(turn.batch.operations) > 0, "a later exception must not drop the command's history"
+    assert (replica.settled, replica.finished, list(scheduler.notified)) == (replica.applied, replica.applied, [replica.id])
+
+
+def test_everything_that_has_skipped_a_busy_document_catches_up_when_its_run_ends(cluster, replica, monkeypatch):
+    monkeypatch.setattr(LeaderTasks, "on_applied", on_applied := Mock())
+    monkeypatch.setattr(type(replica.cache), "touch_watched", touch_watched := Mock())
+    freshness = replica.access_checks.get_freshness()
+    cluster.holding = set()
+    apply(replica)
+    assert [call.args[0].id for call in on_applied.call_args_list] == list(freshness.changed) == [A]
+    touch_watched.assert_called_once_with([A])
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_the_digest_restarts_after_a_run_that_has_skipped_commands(cluster, replica, is_skipped):
+    origin = replica.digest.origin
+    replica.cache.busy[A].task.skipped = is_skipped
+    cluster.holding = set()
+    apply(replica)
+    assert replica.digest.origin == (replica.applied if is_skipped else origin)
+
+
+def test_a_run_that_is_finished_at_once_serves_its_viewers(cluster, replica):
+    cluster.finish()
+    viewer = cluster.client()
+    viewer.call(Kind.WATCH, "a")
+    cluster.pause()
+    cluster.holding = set()
+    finish_runs(replica, turn := ReadyBuilder())
+    assert [delta.index for deltas in turn.deltas.values() for delta in deltas] == [3]
+
+
+def test_apply_rests_at_an_entry_that_concerns_all_documents_until_the_run_ends(cluster, replica, monkeypatch):
+    monkeypatch.setattr(preemption, "concerns_all", lambda payload: True)
+    commit(replica, make(7, Kind.SEND, "b"))
+    assert replica.apply_waits
+    assert (list_outcomes(apply(replica)), replica.apply_waits) == ([], False)
+    cluster.holding = set()
+    assert [list_outcomes(apply(replica)) for _ in range(2)] == [[(1, "")], [(7, "")]]
+
+
+def test_a_fault_in_a_paused_command_rewinds_the_replica_to_its_entry(cluster, replica, monkeypatch):
+    index = replica.applied
+    cluster.add("b", 1)
+    monkeypatch.setattr(Applier, "resume", raising(ApplyHalted("bad")))
+    apply(replica)
+    assert (replica.health.halted, replica.next_index) == ("bad", index)
+
+
+def test_a_halted_replica_replays_its_log_without_pauses(cluster, replica):
+    cluster.holding = set()
+    apply(replica)
+    index = replica.applied
+    replica.fall_back_to(index + 1)
+    replica.halt_at_next_entry(ApplyHalted("bad"), turn := ReadyBuilder())
+    replica.rewind(0.0, turn)
+    cluster.holding = {cluster.leader.name}
+    apply(replica)
+    assert (replica.settled, cluster.runs[cluster.leader.name]) == (index, 2)
+
+
+def test_a_truncation_is_not_overdue_for_a_busy_document_that_has_saved_those_entries(replica):
+    replica.compactor.compact(0.0, ReadyBuilder(), replica.applied - 1)
+    assert (replica.compactor.overdue, replica.log.snapshot.index) == (0, replica.applied - 1)
