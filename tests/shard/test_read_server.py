@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.documents.fibers import FIBERS
 from cluster.errors import CodeMissing, StorageDamaged, Unavailable
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.raft.core import Raft
@@ -19,8 +20,11 @@ from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import ShardReplica
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
+from cluster.shard.scheduling.read_scheduler import VIEWS
 from tests.node.core.tally import TallyProgram
 from tests.shard.lone_replica import FAR, HIGH, LOW, NEAR, commit, list_outcomes, make, open_lone_replica, raising, take_turn
+from tests.shard.reads.leader import Leader
 
 
 @pytest.fixture
@@ -183,3 +187,51 @@ def test_workers_are_rejected_in_a_deleted_space_and_by_a_leader_that_cannot_pro
     replica.services.metadata.deleted = {"tally": None}
     replica.submit(NEAR, [make(1, Kind.WORK)])
     assert list_outcomes(take_turn(replica)) == [(1, "UNKNOWN_SPACE")]
+
+
+@pytest.mark.parametrize(("early_ms", "must_ask"), [(1, False), (0, True)])
+def test_a_second_confirmation_is_requested_as_soon_as_pacing_allows_it(replica, early_ms, must_ask, monkeypatch):
+    server = replica.read_server
+    server.take(NEAR, make(1, Kind.READ), ReadyBuilder(), 0.0)
+    server.waiting.begin()
+    server.take(NEAR, make(2, Kind.READ), ReadyBuilder(), 0.0)
+    monkeypatch.setattr(Raft, "next_read_ms", replica.stepped_ms + early_ms)
+    assert server.must_ask == must_ask
+
+
+def test_a_document_hears_of_a_watch_that_is_rejected_because_its_queue_is_full(replica, monkeypatch):
+    connections = Mock()
+    server = replica.read_server
+    server.take(NEAR, make(1, Kind.WATCH), ReadyBuilder(), 0.0)
+    server.waiting.confirm(server.waiting.begin(), replica.applied)
+    monkeypatch.setattr(LeaderTasks, "find", lambda tasks, kind: connections if kind is Connections else None)
+    monkeypatch.setattr(
+        Reader,
+        "run",
+        lambda reader, stream, operation, turn, now_ms, unanswered: unanswered.deferred.append((stream, operation)),
+    )
+    monkeypatch.setattr(read_server, "READS_WAITING_MAX", 0)
+    assert (answer(replica), [call.args[1].id for call in connections.cancel.call_args_list]) == ([1], [1])
+
+
+def test_a_closed_stream_loses_its_live_queries(replica):
+    leader = Leader()
+    for stream in NEAR, FAR:
+        leader.stand(stream)
+    replica.reader.totals = leader.totals
+    replica.read_server.close_stream(NEAR, lost=False)
+    assert leader.totals.standing == [FAR]
+
+
+def test_a_read_that_awaits_commands_resumes_when_an_entry_is_applied(replica, monkeypatch):
+    reads = replica.fanout.reads
+    document = ("tally", LOW)
+    reads.scheduler.record_read(document, VIEWS, -1e6, 2 * EXPENSIVE_MS)
+    reads.defer(document, lambda name, turn: False)
+    with monkeypatch.context() as patch:
+        patch.setattr(FIBERS, "enabled", True)
+        reads.run(ReadyBuilder(), caught_up=True, has_commands=lambda name: True)
+    assert (reads.awaits_commands(document), reads.runnable) == (True, False)
+
+    replica.read_server.on_applied(SimpleNamespace(commands=[]), [], ReadyBuilder())
+    assert reads.runnable

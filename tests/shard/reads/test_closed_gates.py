@@ -189,3 +189,12 @@ def test_a_viewer_does_not_learn_of_joins_and_leaves_while_presence_was_hidden_f
     room.fanout.close((NODE, 2), 1)
     room.batch(REOPEN)
     assert b"alice" not in room.grant(1).body
+
+
+def test_a_viewer_who_loses_the_right_to_see_presence_gets_no_further_values() -> None:
+    room = Room({**POLICIES, "presence": "cursors: Presence[Cursor] = field.visible(is_open)"})
+    room.open(1, "bob")
+    room.open(2, "alice")
+    room.fanout.present((NODE, 2), 1, b'{"at":1}')
+    sent = {b"alice" in delta.body for delta in room.batch(CLOSE)}
+    assert sent == {False, True}, "only Alice sees her cursor"

@@ -2,10 +2,11 @@
 
 import math
 
+import pytest
 from msgspec.structs import replace
 
 from cluster.shard.indexes.store import NO_ENTRY, Entry
-from cluster.shard.model.link_freshness import EMPTY_COPY, SHARED, Freshness
+from cluster.shard.model.link_freshness import EMPTY_COPY, GRACE_MS, SHARED, Freshness
 from cluster.shard.reads.counted_links import PATIENCE_MS, CountedLinks
 from tests.shard.persistence.disk import Disk, name
 
@@ -89,3 +90,68 @@ def test_a_source_is_forgotten_with_its_last_document():
 
     leader.report(Freshness.CURRENT, NEW)
     assert leader.links.sources == {}
+
+
+def test_a_document_delays_queries_from_its_earliest_unconfirmed_change():
+    leader = Leader(a=NEW)
+    leader.report(Freshness.CURRENT, NEW)
+    leader.amend("a", 20, links={LINK: OLD})
+    leader.links.note_document("a", 30)
+    leader.advance()
+    leader.links.note_document("a", 40)
+    leader.advance()
+    assert [leader.links.delays(19), leader.links.delays(20)] == [False, True]
+
+
+def test_a_new_document_is_checked():
+    leader = Leader(a=NEW)
+    leader.report(Freshness.STALE, NEW)
+    with leader.batch() as batch:
+        entry = Entry("c", leader.store.take_number(batch), 1, bytes(32), links={LINK: NEW})
+        leader.store.replace(batch, NO_ENTRY, entry)
+    leader.links.note_entry(NO_ENTRY, entry, 5)
+    assert leader.advance() == ["a", "c"]
+
+
+@pytest.mark.parametrize(("is_stale", "withheld"), [(False, []), (True, ["b"])])
+def test_the_watch_of_a_followed_document_decides_once_it_has_responded(is_stale, withheld):
+    leader = Leader(b=OLD)
+    freshness = leader.freshness
+    leader.report(Freshness.CURRENT, NEW)
+    freshness.requested.clear()
+    freshness.follow(name("b"))
+    freshness.open(name("b"), LINK, has_value=True)
+    leader.links.note_document("b", 0)
+    assert (leader.advance(), leader.links.delays(0), list(freshness.requested)) == ([], True, [])
+
+    if is_stale:
+        freshness.tick(0)
+        freshness.tick(GRACE_MS)
+    else:
+        freshness.confirm(name("b"), LINK)
+    leader.links.note_document("b", 0)
+    assert (leader.advance(), leader.links.delays(0)) == (withheld, False)
+
+
+def test_only_the_changes_of_documents_that_were_in_doubt_must_be_indexed():
+    leader = Leader(a=NEW)
+    leader.report(Freshness.CURRENT, NEW)
+    leader.links.note_document("b", 12)
+    leader.advance()
+    assert leader.links.confirmed_at == 0
+
+
+def test_a_link_whose_source_is_unknown_confirms_no_copy():
+    """The index has only the prefixes of a cold document's links."""
+    leader = Leader(a=NEW)
+    leader.amend("a", links={"org.staff": OLD})
+    leader.links = CountedLinks("tally", leader.store, leader.checks)
+    leader.advance()
+    assert (list(leader.links.followed), leader.advance(PATIENCE_MS)) == (["a"], ["a"])
+
+
+def test_a_source_that_is_dropped_before_its_scan_delays_nothing():
+    leader = Leader(a=NEW)
+    leader.links.note_source(LINK, Freshness.CURRENT, NEW, 0)
+    leader.amend("a", links={})
+    assert (leader.advance(), leader.links.sources, leader.links.delays(99)) == ([], {}, False)

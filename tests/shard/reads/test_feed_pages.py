@@ -127,3 +127,35 @@ def test_a_public_feed_rejects_cursors_before_a_removal_that_it_has_forgotten(mo
     with pytest.raises(HistoryTrimmed):
         shard.follow(Cursor(0, 6))
     assert shard.follow(Cursor(0, 7))[1] == [("b", None)]
+
+
+def test_a_public_feed_rejects_cursors_before_a_change_at_its_start_that_may_have_been_a_removal():
+    shard = Shard(PublicFeed, ("b", ONE), ("a", None))
+    shard.change("a", None)
+    with pytest.raises(HistoryTrimmed):
+        shard.follow(Cursor(0, 2))
+    assert shard.follow(Cursor(0, 3))[1] == []
+
+
+def test_a_new_declaration_drops_the_pins():
+    shard = Shard(Feed, ("a", ONE), ("b", ONE))
+    shard.change("a", ONE)
+    shard.feed.adopt(shard.aggregate)
+    assert shard.follow(Cursor())[1] == [("b", ONE), ("a", ONE)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "measures", "rewinds"),
+    [
+        (Feed, "size: int", "total = measure.sum('size')", False),
+        (Feed, "size: int = field.private()", "total = measure.count()", True),
+        (PublicFeed, "size: int", "sizes = measure.index('size'); total = measure.sum('size')", False),
+        (PublicFeed, "size: int; more: int = 0", "others = measure.index('more')", True),
+    ],
+)
+def test_cursors_rewind_when_new_code_masks_the_stored_values(kind, fields, measures, rewinds):
+    shard = Shard(kind, ("a", ONE))
+    census = shard.store.census(HASH_SPACE)
+    before = shard.feed.basis(0, census, [])
+    shard.feed.adopt(declare(fields, measures))
+    assert (shard.feed.basis(0, census, []) != before) == rewinds

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import replace
+
 from cluster.documents.views.indexes import EVERYWHERE, AffectedRange
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
+from cluster.shard.reads import live_queries
 from cluster.shard.reads.live_queries import LiveQueryRegistry
+from tests.documents.views.searched_notes import ANN, Shard
 from tests.seeds import chance
 
 STREAM = (NodeId("n1"), 7)
@@ -63,3 +68,57 @@ def test_queries_with_prefixes_of_any_length_are_found_until_they_are_dropped() 
                 first = model[stream] = row[: source.randrange(3)]
                 standing.add(stream, question(number), AffectedRange(first, first, (*first, b"z")))
         assert (len(standing), set(standing.streams)) == (len(model), set(model))
+
+
+def test_a_dropped_query_costs_no_comparison(monkeypatch) -> None:
+    monkeypatch.setattr(live_queries, "COMPARED_AT_ONCE", 2)
+    standing = LiveQueryRegistry()
+    kept = question(2)
+    standing.add((NodeId("n2"), 1), question(1), EVERYWHERE)
+    standing.add(STREAM, kept, EVERYWHERE)
+    standing.drop((NodeId("n2"), 1))
+    assert take_met(standing, "Market.listed", ()) == [(STREAM, kept)]
+
+
+def test_a_query_is_not_woken_by_changes_from_before_all_queries_were_taken() -> None:
+    shard = Shard()
+    standing = LiveQueryRegistry()
+    standing.add(STREAM, question(1, "Notes"), EVERYWHERE)
+    change = shard.put("a", {"rank": 1, "tags": [], "text": "", "members": []})
+    assert (standing.note_change({"Notes": shard.aggregate}, *change), standing.backlog) == ([], 1)
+
+    standing.take_all()
+    standing.add(STREAM, question(2, "Notes"), EVERYWHERE)
+    assert (standing.backlog, standing.take_affected()) == (0, [])
+
+
+def test_all_queries_wake_if_any_aggregate_begins_to_leave_a_document_out() -> None:
+    shard = Shard()
+    _, old = shard.put("a", {"rank": 1, "tags": [], "text": "", "members": []})
+    standing = LiveQueryRegistry()
+    waiting = question(1, "Notes.plain")
+    standing.add(STREAM, waiting, EVERYWHERE)
+    aggregates = {"Notes": shard.aggregate, "Other": shard.aggregate}
+    assert standing.note_change(aggregates, old, replace(old, parts={})) == [(STREAM, waiting)]
+
+
+def test_a_change_that_leaves_the_rows_of_an_index_alone_wakes_none_of_its_queries() -> None:
+    shard = Shard()
+    note = {"rank": 1, "tags": [], "text": "tea", "members": [ANN]}
+    shard.put("a", note)
+    shard.find({}, "plain")
+    assert [shard.wakes("plain", shard.put("a", note | change)) for change in ({"text": "pie"}, {"rank": 2})] == [False, True]
+
+
+@pytest.mark.parametrize(("words", "woken"), [(1, 3), (800, 1)])
+def test_a_row_with_many_terms_is_compared_with_fewer_searches_per_turn(words, woken, monkeypatch) -> None:
+    monkeypatch.setattr(live_queries, "COMPARED_AT_ONCE", 5)
+    monkeypatch.setattr(live_queries, "BYTES_PER_COMPARISON", 1_000)
+    shard = Shard()
+    shard.find({"where": {"text": "w0"}})
+    standing = LiveQueryRegistry()
+    for number in range(9):
+        standing.add((NodeId("n1"), number), question(1, "Notes.mine"), shard.read.reach)
+    text = " ".join(f"w{number}" for number in range(words))
+    standing.note_change({"Notes": shard.aggregate}, *shard.put("a", {"rank": 1, "tags": [], "text": text, "members": [ANN]}))
+    assert len(standing.take_affected()) == woken

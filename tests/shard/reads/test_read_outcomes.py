@@ -11,6 +11,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, importer_of
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
+from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.persistence import holds
 from cluster.shard.reads import reader as reading
 from cluster.shard.reads.reader import DeferredReads, WaitingReads
@@ -21,6 +22,7 @@ from tests.shard.apply.operations import offloaded
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import Disk, name
 from tests.shard.reads.authored import COUNTER, Authored
+from tests.shard.reads.leader import Leader
 
 GATED = COUNTER.replace(
     "    gate = anyone\n    number: int = field.public(0)\n",
@@ -219,3 +221,34 @@ def test_every_read_leaves_the_queue_exactly_once_unless_its_watch_is_cancelled(
         assert len(reads) >= len(inside)
         if not (reads.asked or reads.arrived or reads.waits or reads.held or any(reads.deferred_of(name(key)) for key in "ab")):
             assert len(reads) == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "more"), [(Kind.READ, {}), (Kind.READ, AT_LEAST), (Kind.UPLOAD, {})], ids=["read", "future position", "upload"]
+)
+def test_the_gate_that_refuses_a_stranger_is_charged_to_that_stranger(kind, more, monkeypatch):
+    shard = Authored(GATED, "a")
+    reported = []
+    monkeypatch.setattr(type(NO_OBSERVER), "report_read_failures", lambda observer, live, who: reported.append(str(who)))
+    assert (run(shard, kind, who="eve@acme", **more), reported) == ("PERMISSION_DENIED", ["eve@acme"])
+
+
+def test_a_reader_that_drops_its_totals_stops_following_changes():
+    leader = Leader()
+    leader.reader.drop_totals()
+    assert (leader.reader.totals, leader.cache.listener) == (None, None)
+
+
+@pytest.mark.parametrize(("event", "index"), [("nothing", 9), ("earlier batch", 1), ("refusal", 1)])
+def test_a_required_index_delays_only_the_next_batch(event, index):
+    waiting = WaitingReads(WaitingWatches())
+    read = Operation(1, Kind.READ, "tally", "a", "alice@acme")
+    waiting.require(9)
+    if event == "earlier batch":
+        waiting.add(STREAM, read)
+        waiting.begin()
+    elif event == "refusal":
+        waiting.refuse_all()
+    waiting.add(STREAM, read)
+    waiting.confirm(waiting.begin(), 1)
+    assert [waiting.answerable(applied) for applied in (index - 1, index)] == [False, True]

@@ -1,6 +1,8 @@
 """Tests that subscribers with credit hold the current export, receive no value twice, and leave nothing behind."""
 
 import json
+from itertools import count
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -12,13 +14,24 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.reads import subscribers as subscribing
-from cluster.shard.reads.subscribers import Subscribers
+from cluster.shard.reads.subscribers import Subscribers, caller_of
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
 from tests.seeds import chance
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
 from tests.shard.reads.authored import COUNTER, Authored
 
 STREAMS = [("n1", 1), ("n2", 1)]
+GUARDED = """\
+    @read.policy
+    def is_member(self, who: Principal) -> bool:
+        return self.number < 2
+
+    @read.export(to=is_member)
+    def secret(self) -> int:
+        return 7
+
+"""
 
 
 @pytest.fixture
@@ -28,6 +41,20 @@ def shard():
         shard.cache, shard.damage, shard.checks, shard.fanout.reads, shard.metadata, NO_OBSERVER
     )
     return shard
+
+
+@pytest.fixture
+def guarded():
+    """A counter whose policy holds while its number is below 2."""
+    shard = Authored(COUNTER.replace("    @on.message", GUARDED + "    @on.message"), "a")
+    shard.fanout.subscribers = Subscribers(
+        shard.cache, shard.damage, shard.checks, shard.fanout.reads, shard.metadata, NO_OBSERVER
+    )
+    return shard
+
+
+def permit(watch, key="a", **more):
+    return order(watch, key, caller="ann@acme", export="is_member", link="", **more)
 
 
 def order(watch, key, **more):
@@ -113,3 +140,101 @@ def test_subscriptions_end_when_their_source_leaves_the_shard(shard):
     with shard.turn() as turn:
         shard.fanout.flush(turn)
     assert ([delta.failure.reason for delta in shard.deltas], len(shard.fanout)) == (["UNAVAILABLE"], 0)
+
+
+def list_updates(turn):
+    return [json.loads(delta.body) for delta in turn.deltas.get(STREAM, [])]
+
+
+def flush(shard):
+    shard.fanout.flush(turn := ReadyBuilder())
+    return turn
+
+
+@pytest.mark.parametrize(
+    ("key", "export", "link", "value", "shared"),
+    [
+        ("a", "line", "", {"number": 0}, True),
+        ("a", "line", "l", {"number": 0}, False),
+        ("a", "secret", "", None, False),
+        ("a", "secret", "l", 7, False),
+        ("missing", "secret", "", None, True),
+    ],
+)
+def test_a_whole_space_shares_a_value_only_if_no_policy_guards_it(guarded, key, export, link, value, shared):
+    turn = ReadyBuilder()
+    guarded.fanout.subscribers.open(STREAM, replace(order(1, key, export=export, link=link), credit=9_999), turn)
+    (update,) = list_updates(turn)
+    assert (update["present"], update["value"], update.get("shared", False)) == (value is not None, value, shared)
+
+    guarded.fanout.subscribers.note_change(name(key))
+    assert list_updates(flush(guarded)) == [], "nothing has changed"
+
+
+def test_a_permit_receives_only_changed_decisions_and_is_denied_without_a_document(guarded):
+    subscribers = guarded.fanout.subscribers
+    turn = ReadyBuilder()
+    for watch, key in enumerate(("a", "missing")):
+        subscribers.open(STREAM, permit(watch, key), turn)
+    decision = {"link": "", "epoch": 0, "index": 0, "hops": 0, "value": None}
+    assert list_updates(turn) == [decision | {"present": True}, decision | {"present": False}]
+
+    subscribers.note_change(name("a"))
+    assert list_updates(flush(guarded)) == []
+
+    guarded.live("a").instance = None
+    subscribers.note_change(name("a"), guarded.live("a"))
+    assert list_updates(flush(guarded)) == [decision | {"present": False}]
+
+
+def test_a_permit_that_is_granted_after_a_denial_is_not_evicted(guarded, monkeypatch):
+    monkeypatch.setattr(subscribing, "SUBSCRIBERS_MAX", 2)
+    guarded.put("a", 2)
+    guarded.read(permit(1))
+    guarded.put("a", 1)
+    assert (guarded.read(permit(2)).failure.reason, guarded.deltas) == ("OVERLOADED", [])
+
+
+def test_a_change_of_owners_revokes_the_permits_of_other_spaces(guarded):
+    guarded.read(permit(1))
+    guarded.read(permit(2, by="tally/x"))
+    access = Access(grants=(Grant("ann@acme", Role.OWNER, "tally"),))
+    guarded.metadata.absorb(replace(guarded.metadata.current, version=99, access=access))
+    assert [(delta.watch, json.loads(delta.body)["present"]) for delta in flush(guarded).deltas[STREAM]] == [(1, False)]
+
+
+def test_a_policy_is_charged_to_the_caller_of_its_permit(guarded):
+    reported = []
+    observer = SimpleNamespace(report_read_failures=lambda live, who: reported.append((live.id, str(who))))
+    subscribers = Subscribers(guarded.cache, guarded.damage, guarded.checks, guarded.reads, guarded.metadata, observer)
+    subscribers.open(STREAM, permit(1), ReadyBuilder())
+    assert reported == [(name("a"), "ann@acme")]
+
+
+def test_only_a_permit_runs_on_behalf_of_another_principal():
+    operations = [
+        permit(1),
+        replace(permit(1), kind=Kind.UNWATCH),
+        replace(permit(1), kind=Kind.READ),
+        replace(permit(1), principal="eve@acme"),
+        replace(permit(1), payload=b"?"),
+        order(1, "a"),
+    ]
+    assert list(map(caller_of, operations)) == ["ann@acme", "ann@acme", SUBSCRIBER, "eve@acme", SUBSCRIBER, SUBSCRIBER]
+
+
+def test_a_subscriber_that_was_out_of_credit_is_served_first(shard):
+    shard.read(replace(order(1, "a"), credit=9_999))
+    shard.read(order(2, "a"))
+    shard.put("a", 1)
+    shard.fanout.note_change(*shard.commit([shard.message("a", "put", number=2)], ReadyBuilder()))
+    shard.fanout.subscribers.grant(STREAM, 2, 9_999)
+    assert [delta.watch for delta in flush(shard).deltas[STREAM]] == [2, 1]
+
+
+def test_slow_exports_leave_the_other_subscribers_to_the_scheduler(shard):
+    for watch in range(3):
+        shard.read(replace(order(watch, "a"), credit=9_999))
+    shard.reads.scheduler.clock = count(step=EXPENSIVE_MS).__next__
+    shard.put("a", 1)
+    assert ([delta.watch for delta in shard.deltas], shard.reads.runnable) == ([0], True)

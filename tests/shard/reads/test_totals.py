@@ -5,15 +5,33 @@ import math
 
 import pytest
 
-from cluster.errors import InvalidRequest, Overloaded, StaleRoute, Unavailable
+from cluster.errors import HistoryTrimmed, InvalidRequest, Overloaded, StaleRoute, Unavailable
+from cluster.shard.indexes.store import IndexDamaged, IndexStore
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.reads import index_pages, outdated, totals
 from cluster.shard.reads.outdated import OutdatedDocuments
 from cluster.shard.reads.totals import LOOK_EVERY_MS
 from tests.seeds import chance
+from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
+from tests.shard.reads.authored import COUNTER
 from tests.shard.reads.leader import DOUBLED, Leader
+
+OPTIONAL = COUNTER.replace("-> Line:", "-> Line | None:").replace(
+    "return Line(self.number)", "assert self.number != 13\n        return None if self.number < 0 else Line(self.number)"
+)
+"""A counter that exports nothing if it is negative, and whose export fails at 13."""
+POLICY = "    @read.policy\n    def admits(self, who: Principal) -> bool:\n        return True\n\n"
+SCOPED = (
+    '# moot: edition = "0.8"'
+    + COUNTER.replace("    number: int\n", "    number: int\n    team: str\n")
+    .replace("Line(self.number)", 'Line(self.number, "low" if self.number < 10 else "high")')
+    .replace(
+        "    @on.message",
+        POLICY + "    @on.message",
+    )
+) + '    by_team = measure.sum("number", scope="team", allow=Counter.admits)\n'
 
 
 def test_a_query_reflects_all_earlier_changes_whenever_they_are_saved_and_exported(monkeypatch):
@@ -188,3 +206,99 @@ def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkey
 
     documents.upgrade(3_000)
     assert (len(leader.cache.touched), documents.deadline_ms) == (1, math.inf)
+
+
+def read_page(leader, **page):
+    """Return the numbers on a page of the index, and how many documents it leaves out."""
+    part = json.loads(leader.ask(leader.make_query("Lines.ranked", json.dumps(page).encode())))
+    return [row["number"] for row in part["merged"][2]], part.get("left_out", 0)
+
+
+def test_a_page_counts_failed_exports_as_left_out_but_not_empty_ones():
+    leader = Leader(source=OPTIONAL)
+    leader.put("a", -1)
+    assert read_page(leader) == ([0, 0], 0)
+
+    leader.put("b", 13)
+    assert read_page(leader) == ([0], 1)
+    assert "left_out" not in json.loads(leader.ask(leader.make_query()))
+
+
+def test_a_page_includes_a_change_that_was_not_written_when_its_first_turn_ran(monkeypatch):
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
+    leader = Leader()
+    leader.count()
+    leader.put("a", 5)
+    query = leader.make_query("Lines.ranked", b"{}")
+    query.last_change = totals.SOON
+    with leader.batch() as batch:
+        leader.cache.save_all(batch)
+        assert leader.totals.answer(query) is None
+    assert [row["number"] for row in json.loads(leader.ask(query))["merged"][2]] == [0, 0, 5]
+
+
+@pytest.mark.parametrize(
+    ("source", "aggregate", "page"),
+    [(COUNTER, "Lines.ranked", b'{"limit":1}'), (SCOPED, "Lines.by_team", b'{"where":{"team":"low"}}')],
+    ids=["page", "scoped measure"],
+)
+def test_a_change_wakes_only_the_live_queries_whose_rows_it_affects(source, aggregate, page):
+    def put(key, number):
+        leader.due = []
+        leader.put(key, number)
+        leader.now_ms += int(LOOK_EVERY_MS)
+        leader.settle()
+        return leader.due
+
+    leader = Leader(source=source)
+    leader.put("c", 10)
+    query = leader.make_query(aggregate, page)
+    part = leader.ask(query)
+    query.waits = 1
+    query.known = totals.mark_of(part)
+    assert leader.totals.keep(STREAM, query, part)
+
+    total = leader.stand(("n2", 1))
+    assert [put("c", 11), put("a", 1)] == [[total], [(STREAM, query)]]
+
+
+def test_a_query_that_finds_the_index_corrupt_wakes_the_live_queries(monkeypatch):
+    leader = Leader()
+    waiting = leader.stand(STREAM)
+    with monkeypatch.context() as patch:
+        patch.setattr(IndexStore, "census", raising(IndexDamaged("bad checksum")))
+        assert leader.totals.answer(leader.make_query()) is None
+    assert (leader.totals.due, leader.count()) == ([waiting], 0)
+
+
+@pytest.mark.parametrize("event", ["rebuild", "deletion"])
+def test_a_public_feed_forgets_what_it_has_published_with_the_index(event):
+    def follow(cursor):
+        _, cursor, _, changes = json.loads(leader.ask(leader.make_query("Lines*", json.dumps(cursor).encode())))["merged"]
+        return cursor, changes
+
+    leader = Leader(source=OPTIONAL)
+    cursor, _ = follow([])
+    leader.put("a", -1)
+    assert follow(cursor)[1] == [{"document": "a", "value": None}]
+
+    if event == "rebuild":
+        leader.cache.indexer.note_damage()
+        leader.totals.rebuilding()
+    else:
+        leader.metadata.absorb(ClusterMetadata(98))
+        leader.totals.housekeep()
+        leader.metadata.absorb(ClusterMetadata(99, None, (leader.space,)))
+    with pytest.raises(HistoryTrimmed):
+        follow(cursor)
+
+
+def test_a_document_that_is_created_with_earlier_code_awaits_its_upgrade():
+    leader = Leader("a")
+    earlier = leader.code_hash
+    leader.deploy(DOUBLED)
+    leader.count()
+    leader.apply(leader.create("z", code_hash=earlier))
+    leader.count()
+    assert leader.totals.awaits_upgrade(*name("z"))

@@ -5,13 +5,16 @@ import math
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
-from cluster.errors import Unavailable
+from cluster.errors import CodeMissing, Unavailable
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import slice_budget
 from cluster.shard.reads import index_pages, live_queries, outdated, totals
 from cluster.shard.reads.outdated import OutdatedDocuments
+from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
 from tests.shard.reads.leader import DOUBLED, Leader
@@ -173,6 +176,32 @@ def test_documents_with_unknown_code_are_left_out_only_after_a_wait():
     assert leader.count() == 0
 
 
+@pytest.mark.parametrize(("is_compiling", "reason"), [(False, "code of some documents"), (True, "compiling")])
+def test_an_index_that_lacks_code_is_built_again_when_the_code_arrives(is_compiling, reason, monkeypatch):
+    def get_unless_earlier(programs, code_hash):
+        if code_hash != earlier:
+            return get(programs, code_hash)
+        if not is_compiling:
+            programs.missing.add(code_hash)
+        raise CodeMissing("compiling")
+
+    leader = Leader()
+    leader.put("a", 3)
+    leader.save_all()
+    earlier = leader.code_hash
+    leader.deploy(DOUBLED)
+    get = ProgramCache.get
+    with monkeypatch.context() as patch:
+        patch.setattr(ProgramCache, "get", get_unless_earlier)
+        leader.cache.indexer.note_damage()
+        with pytest.raises((Unavailable, CodeMissing), match=reason):
+            leader.count()
+
+    with pytest.raises(Unavailable, match="code of some documents"):
+        leader.count()
+    assert leader.count() == 3
+
+
 def test_each_unknown_code_version_gets_a_full_wait():
     leader = Leader()
     leader.deploy(DOUBLED)
@@ -215,6 +244,88 @@ def test_only_the_last_upgrade_wakes_a_live_query_whose_rows_do_not_change():
         leader.upgrade(key, leader.bundle)
         leader.settle()
         assert (leader.due, leader.totals.outdated) == (due, not due)
+
+
+def test_a_feed_with_an_open_gate_keeps_its_pins_across_a_deployment():
+    leader = Leader()
+    cursor, _ = follow(leader)
+    leader.put("a", 0)
+    follow(leader, cursor)
+    leader.deploy(DOUBLED)
+    assert follow(leader, cursor)[1] == ""
+
+
+def test_a_deployment_restarts_unfinished_pages_and_retries_their_queries(monkeypatch):
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
+    leader = Leader()
+    leader.count()
+    query = leader.make_query("Lines.ranked", b"{}")
+    turns = next(turn for turn in range(99) if leader.totals.answer(query))
+    assert leader.totals.answer(query) is None
+    leader.settle()
+
+    leader.deploy(DOUBLED)
+    assert advance(leader)
+    query = leader.make_query("Lines.ranked", b"{}")
+    assert next(turn for turn in range(99) if leader.totals.answer(query)) == turns
+
+
+@pytest.mark.parametrize(("moved_max", "is_busy"), [(0, True), (1, False)])
+def test_slices_of_comparisons_are_an_interval_apart_unless_changes_pile_up(moved_max, is_busy, monkeypatch):
+    monkeypatch.setattr(live_queries, "COMPARED_AT_ONCE", 2)
+    monkeypatch.setattr(totals, "MOVED_MAX", moved_max)
+    leader = Leader()
+    for number in range(5):
+        leader.stand(("n1", number))
+    leader.put("a", 1)
+    for _ in range(2):
+        leader.now_ms = max(leader.now_ms, math.ceil(leader.totals.deadline_ms))
+        advance(leader)
+        leader.totals.due = []
+        assert (leader.totals.busy, leader.totals.deadline_ms) == (is_busy, leader.now_ms + totals.LOOK_EVERY_MS)
+
+
+def test_the_spaces_of_a_shard_take_turns(monkeypatch):
+    leader = Leader()
+    spaces = (leader.space, replace(leader.space, name="other"))
+    leader.metadata.absorb(ClusterMetadata(9, None, spaces))
+    leader.apply(*[replace(leader.create(key, code_hash=leader.code_hash), space="other") for key in "abc"])
+    leader.count()
+    leader.ask(replace(leader.make_query(), space="other"))
+    leader.settle()
+
+    monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 1)
+    for space in "tally", "other":
+        leader.apply(*[replace(leader.message(key, "put", number=1), space=space) for key in "abc"])
+        assert leader.totals.answer(replace(leader.make_query(), space=space)) is None
+    advance(leader)
+    advance(leader)
+    stores = [leader.cache.indexer.store(space.name) for space in spaces]
+    assert [sum(store.entry(key).position > 2 for key in "abc") for store in stores] == [1, 1]
+
+
+def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(monkeypatch):
+    monkeypatch.setattr(outdated, "BATCH_WEIGHT", 1)
+    leader = Leader("abc")
+    assert not leader.totals.outdated, "no space is queried"
+    leader.deploy(DOUBLED)
+    leader.count()
+    leader.put("c", 1)
+    leader.totals.housekeep()
+    assert leader.totals.busy
+    leader.settle()
+    assert (list(leader.cache.touched), list_indexed(leader, "c")) == ([name("a")], "c")
+
+    leader.cache.touched = {}
+    leader.now_ms += 10
+    leader.upgrade("a", leader.bundle)
+    leader.count()
+    assert leader.totals.deadline_ms == leader.now_ms + outdated.PAUSE_FACTOR * 10
+
+    leader.now_ms += outdated.PAUSE_FACTOR * 10
+    advance(leader)
+    assert list(leader.cache.touched) == [name("b")]
 
 
 # -- the search for outdated documents -------------------------------------------------------------------------------
@@ -279,3 +390,11 @@ def test_the_search_waits_for_a_bundle_that_has_not_arrived():
     leader.deploy(DOUBLED)
     documents.begin_round()
     assert request_upgrades(leader, documents) == "a"
+
+
+def test_a_document_whose_latest_bundle_is_missing_stays_outdated_but_is_not_upgraded(monkeypatch):
+    leader = Leader("a")
+    leader.deploy(DOUBLED)
+    documents = find_outdated(leader)
+    monkeypatch.setattr(outdated, "changes_exports", raising(CodeMissing("fetching")))
+    assert (documents.examine("a"), "a" in documents) == (False, True)

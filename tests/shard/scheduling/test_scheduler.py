@@ -8,17 +8,20 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.documents.fibers import FIBERS
 from cluster.documents.meter import METER
 from cluster.documents.runtime import Code, Outcome
 from cluster.errors import Overloaded
+from cluster.ids import DocumentId
 from cluster.shard.accounting.fair_shares import Account, payer_of
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.parked import BusyCommand, BusyRead
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import RESET_MS
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
 from cluster.shard.scheduling.permits import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, MustWait, Permits, Wait
-from cluster.shard.scheduling.read_scheduler import DIRECT_MS, EXPORTS, TURN_MS, VIEWS, ReadScheduler
+from cluster.shard.scheduling.read_scheduler import DIRECT_MS, EXPORTS, REST_MS, TURN_MS, VIEWS, ReadScheduler
 from cluster.shard.scheduling.scheduler import NOTABLE_MS, Claimant, Scheduler, handler_of
 from cluster.shard.scheduling.slow_lane import COMMIT_MS, PAUSE, PAUSE_MS_MIN, SHARE
 from tests.seeds import seeds
@@ -334,6 +337,111 @@ def test_a_retry_runs_when_its_backoff_ends(ending):
     if ending == "stop":
         node.reads.clear()
     assert node.run() == ([] if ending == "stop" else ["retried"])
+
+
+# -- paused runs -------------------------------------------------------------------------------------------------------
+
+
+def end_pause(node, spent_ms=0.0, document=A):
+    node.reads.end_pause(BusyRead(SimpleNamespace(id=DocumentId(*document)), None, 1, spent_ms, ANN, None), None)
+
+
+@pytest.mark.parametrize(("spent_ms", "expected_ms"), [(EXPENSIVE_MS - 1, 0), (EXPENSIVE_MS, EXPENSIVE_MS)])
+def test_a_command_is_expensive_as_soon_as_it_pauses_and_until_a_cheap_run(spent_ms, expected_ms):
+    node = Node()
+    node.scheduler.note_pause(BusyCommand(None, None, 1, spent_ms, SimpleNamespace(command=make_command())))
+    assert node.cost().expected_ms("a", ANN) == expected_ms
+
+    node.apply(0.0, (make_command(), 1))
+    assert node.cost().expected_ms("a", ANN) == expected_ms / 2
+
+
+def test_a_paused_command_is_charged_for_all_of_its_slices():
+    node = Node(cpu_ms=1.0)
+    node.scheduler.record_entry([make_command()], [], {A: 1.0}, leads=True, paused_ms=99.0)
+    assert node.cost().expected_ms("a", ANN) == 100
+
+
+def test_a_paused_read_is_recorded_once_and_its_document_then_rests():
+    node = Node()
+    node.defer(A, 4 * EXPENSIVE_MS)
+    node.defer(A, 0.0)
+    end_pause(node, 1.0)
+    assert (node.served, node.reads.saturated, node.scheduler.expected_read_ms(A, VIEWS)) == (["a"], False, 0)
+    assert node.reads.deadline_ms == node.now_ms + REST_MS
+
+    node.now_ms += REST_MS
+    assert node.run() == ["a"]
+    node.read(A, EXPENSIVE_MS)
+    assert node.scheduler.expected_read_ms(A, VIEWS) == EXPENSIVE_MS, "later reads are recorded again"
+
+
+def test_a_paused_read_is_recorded_although_its_task_is_gone():
+    node = Node()
+    node.defer(B, 0.0)
+    end_pause(node, EXPENSIVE_MS)
+    assert (node.served, node.scheduler.expected_read_ms(A, VIEWS)) == ([], EXPENSIVE_MS)
+
+
+def test_the_first_slice_of_a_read_that_pauses_is_not_recorded():
+    node = Node()
+    node.reads.start(A)
+    node.now_ms += EXPENSIVE_MS
+    node.reads.block(A)
+    node.reads.stop(A)
+    assert (node.reads.saturated, node.scheduler.expected_read_ms(A, VIEWS)) == (False, 0)
+
+
+@pytest.mark.parametrize(("has_fibers", "has_paused"), [(True, False), (False, True)])
+def test_a_read_that_is_unlikely_to_pause_does_not_wait_for_commands(has_fibers, has_paused, monkeypatch):
+    monkeypatch.setattr(FIBERS, "enabled", has_fibers)
+    node = Node()
+    node.defer(A, 0.0, runs=2)
+    if has_paused:
+        end_pause(node)
+        node.now_ms += REST_MS
+        node.reads.wake()
+    node.reads.run(None, caught_up=True, has_commands=lambda name: True)
+    assert node.served == ["a", "a"]
+
+
+@pytest.mark.parametrize("ending", ["applied", "timeout"])
+def test_the_read_after_a_pause_waits_for_the_commands_of_its_document(ending, monkeypatch):
+    monkeypatch.setattr(FIBERS, "enabled", True)
+    node = Node()
+    node.defer(A, 0.0, runs=2)
+    end_pause(node)
+    node.now_ms += REST_MS
+    node.reads.wake()
+    node.reads.run(None, caught_up=True, has_commands=lambda name: True)
+    assert (node.served, node.reads.deadline_ms) == (["a"], node.now_ms + IDLE_MS)
+
+    assert [node.reads.awaits_commands(each) for each in (A, B)] == [True, False]
+    node.reads.block(B)
+    node.defer(B, 0.0)
+    assert not node.reads.awaits_commands(B)
+
+    if ending == "applied":
+        node.reads.note_applied()
+    else:
+        node.now_ms += IDLE_MS
+    assert (node.run(), node.reads.awaits_commands(A)) == (["a"], False)
+
+
+def test_a_read_stops_holding_back_commands_while_another_still_waits(monkeypatch):
+    monkeypatch.setattr(FIBERS, "enabled", True)
+    node = Node()
+    for document in A, B:
+        node.defer(document, 0.0, runs=2)
+        end_pause(node, document=document)
+    node.now_ms += REST_MS
+    node.reads.wake()
+    node.reads.run(None, caught_up=True, has_commands=lambda name: True)
+
+    node.reads.note_applied()
+    node.reads.block(A)
+    node.reads.run(None, caught_up=True, has_commands=lambda name: True)
+    assert [node.reads.awaits_commands(each) for each in (A, B)] == [False, True]
 
 
 # -- the fair queue ----------------------------------------------------------------------------------------------------

@@ -56,3 +56,10 @@ def test_a_command_in_flight_closes_the_lane_until_it_is_applied():
     assert lane.due_ms("b", 1.0) > 100.0
     lane.release("a")
     assert lane.due_ms("b", 2.0) == 2.0
+
+
+def test_the_activity_of_others_counts_although_the_document_itself_has_run_since():
+    lane = SlowLane()
+    lane.note_cheap(OTHER, 100.0)
+    lane.note_cheap(BUSY, 200.0)
+    assert [lane.active_until_ms(each) for each in (BUSY, OTHER)] == [100.0 + ACTIVE_MS, 200.0 + ACTIVE_MS]
