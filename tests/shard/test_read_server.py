@@ -7,7 +7,7 @@ import pytest
 
 from cluster.documents.fibers import FIBERS
 from cluster.errors import CodeMissing, StorageDamaged, Unavailable
-from cluster.foundation.session.operations import Consistency, Kind
+from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
 from cluster.shard import read_server
@@ -16,6 +16,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
@@ -235,3 +236,11 @@ def test_a_read_that_awaits_commands_resumes_when_an_entry_is_applied(replica, m
 
     replica.read_server.on_applied(SimpleNamespace(commands=[]), [], ReadyBuilder())
     assert reads.runnable
+
+
+def test_a_deferred_response_to_the_leader_itself_goes_to_its_outbox_relay(replica, monkeypatch):
+    relay = Mock()
+    monkeypatch.setattr(LeaderTasks, "find", lambda tasks, kind: relay if kind is OutboxRelay else None)
+    replica.fanout.reads.defer(("tally", LOW), lambda name, turn: turn.reply(read_server.ITSELF, Reply(7)))
+    replica.read_server.run_deferred(turn := ReadyBuilder())
+    assert (relay.on_responses.call_args.args[0], turn.replies) == ([Reply(7)], {})

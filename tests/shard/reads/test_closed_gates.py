@@ -7,12 +7,16 @@ from typing import Any
 
 import pytest
 
-from cluster.foundation.session.operations import Delta
+from cluster.errors import Unavailable
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import DocumentId, NodeId, Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model import events
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.reads.bodies import add_body
 from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.paused_reads import PausedReads, ReadPaused
 from cluster.shard.reads.viewers import WatchGroupLimits
 from tests.documents.conftest import Stage
 
@@ -198,3 +202,61 @@ def test_a_viewer_who_loses_the_right_to_see_presence_gets_no_further_values() -
     room.fanout.present((NODE, 2), 1, b'{"at":1}')
     sent = {b"alice" in delta.body for delta in room.batch(CLOSE)}
     assert sent == {False, True}, "only Alice sees her cursor"
+
+
+def test_the_end_of_leadership_ends_every_watch_at_its_position() -> None:
+    room = Room(GATE)
+    for number in 1, 2, 3:
+        room.open(number, "alice", grouped=True)
+    error = Unavailable("the leader has changed")
+    room.fanout.end_all(error, turn := ReadyBuilder())
+    assert turn.deltas == {(NODE, number): [Delta(1, 1, 1, 1, 1, False, b"[]", failure_of(error))] for number in (1, 2, 3)}
+
+
+def test_the_watches_of_a_principal_end_although_they_are_in_a_group() -> None:
+    room = Room(GATE)
+    for number, name in enumerate(("alice", "bob", "bob", "alice"), 1):
+        room.open(number, name, grouped=True)
+    room.fanout.end_watches_of(room.live.id, Principal("bob", "acme"), Unavailable("no verdict"), turn := ReadyBuilder())
+    assert sorted(room.fanout.streams) == [(NODE, 1), (NODE, 4)]
+    assert [deltas[-1].failure.reason for deltas in turn.deltas.values()] == ["UNAVAILABLE"] * 2
+
+
+def test_a_grant_before_the_next_round_reveals_nothing_that_a_policy_has_just_hidden() -> None:
+    room = Room(POLICIES)
+    room.open(1, "bob", credit=1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Fanout, "flush", lambda *_: None)
+        room.batch([*CLOSE, ("say", {"text": "secret"})])
+    assert b"secret" not in room.grant(1).body
+
+
+def test_a_viewer_who_was_behind_while_the_gate_was_closed_gets_a_whole_view_after_a_pause() -> None:
+    def pause_bodies(reads: PausedReads, live: LiveDocument, who: Principal, function: Any, *arguments: Any) -> Any:
+        if function is add_body:
+            raise ReadPaused(live.id)
+        return function(*arguments)
+
+    room = Room(GATE)
+    room.open(1, "bob", credit=1)
+    room.batch(CONFER)
+    turn = ReadyBuilder()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(PausedReads, "run", pause_bodies)
+        room.fanout.grant((NODE, 1), 1, 1 << 20, turn)
+    assert not turn.deltas
+
+    room.fanout.reads.run(turn, caught_up=True)
+    assert [(delta.reset, b"secret" in delta.body) for delta in turn.deltas[NODE, 1]] == [(True, False)]
+
+
+@pytest.mark.parametrize("credit_left", [0, 1])
+def test_a_reply_waits_for_a_deferred_delta_only_if_its_viewer_has_credit(credit_left: int) -> None:
+    room = Room(GATE)
+    room.open(2, "alice", credit=room.open(1, "alice").credit_bytes + credit_left)
+    room.fanout.reads.block(room.live.id)
+    room.batch([("greet", {})])
+    turn = ReadyBuilder()
+    turn.reply((NODE, 2), Reply(7))
+    room.fanout.withhold(room.live.id, (NODE, 2), {7}, turn)
+    assert turn.replies == ({} if credit_left else {(NODE, 2): [Reply(7)]})

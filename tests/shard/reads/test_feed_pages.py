@@ -159,3 +159,10 @@ def test_cursors_rewind_when_new_code_masks_the_stored_values(kind, fields, meas
     before = shard.feed.basis(0, census, [])
     shard.feed.adopt(declare(fields, measures))
     assert (shard.feed.basis(0, census, []) != before) == rewinds
+
+
+@pytest.mark.parametrize(("spare_bytes", "count"), [(0, 1), (1, 2)])
+def test_a_page_ends_once_its_entries_have_reached_the_limit(spare_bytes, count, monkeypatch):
+    shard = Shard(Feed, *[(key, ONE) for key in "abc"])
+    monkeypatch.setattr(changes, "PAGE_BYTES", len(shard.store.encoded_entry(shard.store.entry("a").number)) + spare_bytes)
+    assert len(shard.follow(Cursor())[1]) == count

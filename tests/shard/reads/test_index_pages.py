@@ -143,3 +143,22 @@ def test_a_step_ends_early_if_the_entries_are_large(monkeypatch):
         shard.find({}, "plain")
         steps.append(shard.steps)
     assert steps[0] == 1 < steps[1]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_changed_rows_are_examined_once_and_do_not_end_a_lower_level_early(reverse, reads, monkeypatch):
+    def change_once():
+        while changed:
+            put(shard, changed.pop(), "tea cake")
+
+    monkeypatch.setattr(index_pages, "STEP_COST", 1)
+    monkeypatch.setattr(index_pages, "RANKED_SHARES", 99)
+    shard = Shard(RANKED)
+    ranks = list(range(60))[:: -1 if reverse else 1]
+    for place, rank in enumerate(ranks):
+        put(shard, rank, "tea tea" if place >= 30 else "tea pie")
+    changed = ranks[20:28]
+    reads.clear()
+    page = shard.find({"where": {"text": "tea"}, "limit": 38, "reverse": reverse}, between_steps=change_once)
+    assert [row["value"]["rank"] for row in page["rows"]] == ranks[30:] + ranks[:8]
+    assert reads["entries"] <= len(ranks)

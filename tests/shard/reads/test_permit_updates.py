@@ -297,3 +297,18 @@ def test_the_first_write_after_a_change_of_metadata_serves_all_permits():
     team.fanout.note_change(team.live("a"))
     team.serve()
     assert team.decisions == {0: False}
+
+
+def test_a_write_does_not_serve_the_permits_that_only_an_earlier_write_has_affected(monkeypatch):
+    team = Team(["who in self.ranks"], ["self.ranks[who] = n"])
+    for who in PEOPLE:
+        team.open(0, who)
+    team.run(0, PEOPLE[0])
+    team.serve()
+
+    served = []
+    monkeypatch.setattr(type(NO_OBSERVER), "report_read_failures", lambda observer, live, who: who and served.append(who))
+    for who in PEOPLE[1:]:
+        team.run(0, who)
+        team.serve()
+    assert served == PEOPLE[1:]

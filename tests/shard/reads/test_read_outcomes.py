@@ -252,3 +252,11 @@ def test_a_required_index_delays_only_the_next_batch(event, index):
     waiting.add(STREAM, read)
     waiting.confirm(waiting.begin(), 1)
     assert [waiting.answerable(applied) for applied in (index - 1, index)] == [False, True]
+
+
+@pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH, Kind.UPLOAD])
+def test_an_operation_waits_for_the_links_that_its_gate_reads(kind):
+    source = GATED.replace("field, measure", "field, link, measure").replace("self.number > 0", "self.parent.get(0) > 0")
+    link = '    def base(self) -> int:\n        return 1\n\n    parent = link(base, key=lambda self: "x")\n\n'
+    shard = Authored(source.replace("    @on.message", "    @read.export\n" + link + "    @on.message"), "a")
+    assert run(shard, kind) == "unconfirmed"

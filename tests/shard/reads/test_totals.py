@@ -302,3 +302,18 @@ def test_a_document_that_is_created_with_earlier_code_awaits_its_upgrade():
     leader.apply(leader.create("z", code_hash=earlier))
     leader.count()
     assert leader.totals.awaits_upgrade(*name("z"))
+
+
+def test_a_public_feed_that_begins_while_a_removal_is_unwritten_rejects_earlier_cursors():
+    earlier = Leader(source=OPTIONAL)
+    _, cursor, _, _ = json.loads(earlier.ask(earlier.make_query("Lines*", b"[]")))["merged"]
+    leader = Leader(source=OPTIONAL)
+    leader.count()
+    leader.put("a", -1)
+    query = leader.make_query("Lines*", json.dumps(cursor).encode())
+    query.last_change = totals.SOON
+    with leader.batch() as batch:
+        leader.cache.save_all(batch)
+        assert leader.totals.answer(query) is None
+    with pytest.raises(HistoryTrimmed):
+        leader.ask(query)

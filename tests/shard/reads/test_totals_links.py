@@ -72,7 +72,7 @@ def test_the_work_on_links_pauses_after_a_deployment_until_the_index_is_written(
     with leader.batch() as batch:
         leader.cache.save_all(batch)
         leader.totals.advance(leader.now_ms, batch)
-    assert list(store.withheld()) == []
+    assert (list(store.withheld()), leader.totals.busy) == ([], False)
 
     leader.settle()
     assert list(store.withheld()) == ["a"]

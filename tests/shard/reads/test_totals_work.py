@@ -311,11 +311,13 @@ def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(mo
     assert not leader.totals.outdated, "no space is queried"
     leader.deploy(DOUBLED)
     leader.count()
+    monkeypatch.setattr(totals, "CHANGED_AT_ONCE", 1)
+    leader.put("b", 1)
     leader.put("c", 1)
     leader.totals.housekeep()
     assert leader.totals.busy
     leader.settle()
-    assert (list(leader.cache.touched), list_indexed(leader, "c")) == ([name("a")], "c")
+    assert (list(leader.cache.touched), list_indexed(leader, "bc")) == ([name("a")], "bc")
 
     leader.cache.touched = {}
     leader.now_ms += 10
