@@ -94,12 +94,24 @@ def test_a_document_whose_upgrade_has_failed_may_skip_to_the_newest_code(tills, 
     assert (sorted(checked), scan.found) == (sorted(expected), {"number", "Line.cents"})
 
 
+def test_a_field_that_a_rollback_renames_may_be_filled(tills, monkeypatch):
+    (first,) = tills.timeline
+    space = replace(tills.space, timeline=(first, replace(first, code_hash=b"second")))
+    monkeypatch.setattr(removed_fields, "fields_filled", lambda *codes: set())
+    monkeypatch.setattr(removed_fields, "route_back", lambda *_: "route")
+    programs = SimpleNamespace(get=bytes, renames=lambda route: {"Line>Line": {"cents": "price"}, "": {"absent": ""}})
+    scan = FieldValueScan(space, WANTED, Plan(("7",)), programs)
+    scan.advance(tills.cache)
+    scan.check_upgrade()
+    assert scan.found == {"number", "Line.cents"}
+
+
 def test_a_member_is_found_at_any_depth():
     values = [{"x": 1}, {"a": [0, {"b": {"x": 1}}]}, [[{"x": None}]], {"x": 0, "y": 1}, ["x"], "x"]
     assert [holds(value, "x", 0) for value in values] == [True] * 3 + [False] * 3
 
 
-@pytest.mark.parametrize(("alarms", "senders", "uses_indexes"), [(1, 2, True), (2, 2, False), (4, 0, False)])
+@pytest.mark.parametrize(("alarms", "senders", "uses_indexes"), [(1, 2, True), (2, 2, False), (3, 2, False), (4, 0, False)])
 def test_handlers_are_found_through_the_indexes_unless_those_are_too_long(alarms, senders, uses_indexes, monkeypatch):
     """Each stored document waits for the handler that is named like its key."""
     monkeypatch.setattr(pending_handlers, "INDEXED_MAX", 4)

@@ -133,3 +133,9 @@ def test_a_shrinking_log_ends_the_wait_for_followers_that_need_a_snapshot(replic
     for _ in range(2):
         assert replica.compactor.shrink_log(3, 0.0, ReadyBuilder())
         assert (failed, replica.log.snapshot.index) == ([2], 3)
+
+
+def test_a_compaction_that_gets_no_further_writes_nothing(replica):
+    compact(replica, every_entries=4)
+    replica.compactor.compact(0.0, turn := ReadyBuilder())
+    assert turn.empty

@@ -1,5 +1,6 @@
 """Tests for the turns of one replica with a paused command. tests/node/core/test_preemption.py covers whole clusters."""
 
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -11,12 +12,13 @@ from cluster.shard.apply.applier import Applier
 from cluster.shard.apply_loop import apply_committed, finish_runs
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, ExtendedEntry, Isolation, LogCommand, encode_entry
+from cluster.shard.model.parked import BusyRead
 from cluster.shard.preemption import SLICES_ALONE, concerns_all
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from tests.documents.pauses import pausing
 from tests.node.core.replicas.aborting_cluster import A, replica_of
 from tests.node.core.replicas.pausing_cluster import PausingCluster
-from tests.shard.lone_replica import commit, list_outcomes, make, raising
+from tests.shard.lone_replica import commit, list_outcomes, make, open_lone_replica, raising
 
 
 @pytest.fixture
@@ -153,3 +155,29 @@ def test_a_halted_replica_replays_its_log_without_pauses(cluster, replica):
 def test_a_truncation_is_not_overdue_for_a_busy_document_that_has_saved_those_entries(replica):
     replica.compactor.compact(0.0, ReadyBuilder(), replica.applied - 1)
     assert (replica.compactor.overdue, replica.log.snapshot.index) == (0, replica.applied - 1)
+
+
+@pytest.mark.parametrize(("is_own", "needed", "slices"), [(True, 2, 2), (True, 99, SLICES_ALONE), (False, 2, 0)])
+def test_a_load_gets_slices_only_from_its_replica_and_only_until_it_is_done(is_own, needed, slices, monkeypatch):
+    replica = open_lone_replica()
+    load = SimpleNamespace(id=A, shard=replica.id if is_own else 9)
+    given = []
+    replica.cache.budget.loads = {A: load}
+    monkeypatch.setattr(type(replica.services.scheduler.lane), "active_until_ms", lambda *_: 0.0)
+    monkeypatch.setattr(preemption.loads, "next_load", lambda budget: load)
+    monkeypatch.setattr(preemption.loads, "advance", lambda cache, load, now_ms: given.append(load) or len(given) == needed)
+    preemption.advance_load(replica, 0.0, ReadyBuilder())
+    assert given == [load] * slices
+
+
+def test_a_checkpoint_stays_due_when_the_rest_of_a_read_pauses(replica):
+    rest = replica.cache.busy[A]
+    replica.fanout.paused_reads = SimpleNamespace(resume=lambda *_: True, finish=lambda *_: None)
+    assert preemption.advance(replica, Mock(BusyRead, id=A, must_save=True), ReadyBuilder())
+    assert rest.must_save
+
+
+def test_a_replica_that_stops_cancels_its_runs(replica, monkeypatch):
+    monkeypatch.setattr("cluster.shard.replica.retire", Mock())
+    replica.stop(ReadyBuilder())
+    assert not replica.services.scheduler.busy

@@ -929,6 +929,21 @@ def test_a_paused_validation_ends_the_step(monkeypatch: pytest.MonkeyPatch) -> N
     assert ([operation for _, operation, _ in made.waiting], made.left) == ([large], [(STREAM, [other])])
 
 
+def test_the_sender_is_charged_for_each_slice_of_a_validation(monkeypatch: pytest.MonkeyPatch) -> None:
+    def advance(*_) -> None:
+        clock.now_ms += 3
+
+    clock = SimpleNamespace(now_ms=100)
+    scheduler = Scheduler(clock=lambda: clock.now_ms)
+    monkeypatch.setattr("tests.shard.parts.Scheduler", lambda: scheduler)
+    monkeypatch.setattr(Validations, "advance", advance)
+    parts = ready()
+    monkeypatch.setattr(type(scheduler.shares), "charge_one", charge := Mock())
+    large = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
+    make_batch(parts, large, permits=Permits(scheduler, SHARD, lambda name: None))
+    charge.assert_called_once_with("tally", "alice@acme", 103, 3)
+
+
 def test_a_paused_validation_is_dropped_if_its_message_no_longer_needs_it() -> None:
     parts = ready()
     operation = parts.operation(Kind.SEND, "a", "add")

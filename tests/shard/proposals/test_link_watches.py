@@ -449,3 +449,29 @@ def test_the_failures_of_a_documents_link_keys_are_reported():
     task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer, lambda: False)
     task.on_change(leader.add("a", followed=False))
     assert reported == [(A, None)]
+
+
+@pytest.mark.parametrize(
+    ("sources", "is_busy", "freshness"),
+    [((), False, Freshness.CURRENT), ((), True, Freshness.CONFIRMING), (("x",), False, Freshness.CONFIRMING)],
+)
+def test_a_counted_document_needs_no_confirmation_only_if_it_is_known_to_have_no_links(sources, is_busy, freshness):
+    leader = Leader()
+    counted = SimpleNamespace(sources={".card/x"}, followed={"a": None}, note_document=lambda *_: None)
+    leader.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
+    leader.add("a", *sources, followed=False)
+    leader.documents.busy = {A} if is_busy else set()
+    leader.freshness.changed[A] = None
+    leader.run()
+    assert counted.followed == {"a": freshness}
+
+
+@pytest.mark.parametrize(("is_new", "freshness"), [(True, Freshness.CONFIRMING), (False, Freshness.CURRENT)])
+def test_a_link_without_a_value_needs_confirmation_unless_a_command_has_just_added_it(is_new, freshness):
+    leader = Leader()
+    live = leader.add("a", followed=False) if is_new else leader.follow("a", "x")
+    copies = live.instance.links
+    copies.wanted = {**copies.wanted, ".card/y": None}
+    copies.has_value = lambda link: False
+    leader.links.on_change(live)
+    assert leader.freshness.of(A, CARDS) is freshness

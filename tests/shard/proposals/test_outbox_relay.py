@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import BYTES_MAX, SliceBudget
@@ -136,3 +138,16 @@ def test_a_document_in_doubt_sends_nothing(why: str) -> None:
     purses.stored["a"].frozen = ""
     purses.held.clear()
     assert [bank for _, bank in purses.ask(PAUSE_MS_MAX)] == ["a"]
+
+
+def test_the_eviction_of_senders_learns_of_changed_recipients_and_of_applied_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    eviction = Mock()
+    monkeypatch.setattr(outbox_relay, "DedupGC", lambda *_: eviction)
+    purses = Purses("a")
+    live = purses.stored["a"]
+    live.heard = {}
+    commands = [Mock()]
+    purses.relay.on_change(live)
+    purses.relay.on_concluded(commands, [], ReadyBuilder())
+    eviction.on_change.assert_called_once_with(live)
+    eviction.on_concluded.assert_called_once_with(commands)
