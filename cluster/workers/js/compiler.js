@@ -5,7 +5,7 @@ import { dirname } from "node:path";
 
 const OPTIONS = { platform: "node", target: `node${process.versions.node}`, write: false, metafile: true, sourcemap: "inline", logLevel: "silent" };
 
-/** Resolves to esbuild's `source` and `warnings`, and the `inputs` of its metafile, whose paths are relative to `entry`'s folder. */
+/** Resolves to esbuild's `source` and `warnings`, and the `inputs` and `outputs` of its metafile, whose paths are relative to `entry`'s folder. */
 export async function compile(entry, options) {
   let esbuild;
   try {
@@ -18,5 +18,5 @@ export async function compile(entry, options) {
   const { outputFiles, metafile, warnings } = await esbuild.build({ ...OPTIONS, ...folders, ...options }).catch((error) => {
     throw error.errors ? error.message : error;
   });
-  return { source: outputFiles[0].text, inputs: metafile.inputs, warnings };
+  return { source: outputFiles[0].text, inputs: metafile.inputs, outputs: metafile.outputs, warnings };
 }

@@ -41,6 +41,17 @@ FILES = {
     "pure/register.ts": 'import { state } from "../lib"; state.n = 42;',
     "lib/nested.ts": 'export { n } from "inner";',
     "lib/node_modules/inner/index.js": "exports.n = 42;",
+    "lib/pinned.ts": 'export { n } from "@both/versions/index.js";',
+    "lib/node_modules/@both/versions/index.js": "exports.n = 42;",
+    "node_modules/@both/versions/index.js": "exports.n = 0;",
+    "lib/paused.ts": "await null; export {};",
+    "lib/annotated.ts": "const make = () => process.cwd(); export const unused = /* @__PURE__ */ make();",
+    "lib/lazy.cjs": 'exports.load = () => import("./plugin.ts");',
+    "lib/builtin.ts": 'import "fs"; import "ws"; export { n } from "./configured";',
+    "plugins/answer.ts": "export const n: number = 42;",
+    "pure/page.ts": 'export * from "../lib"; export * from "./widgets";',
+    "pure/widgets.ts": 'import { n } from "@both/versions"; export const widget = import(window.name + n);',
+    "pure/node_modules/@both/versions/index.js": "exports.n = 1;",
     "shared/package.json": '{"type": "module", "exports": "./index.ts"}',
     "shared/index.ts": 'export { n } from "./value.js";',
     "shared/value.ts": "export const n: number = 42;",
@@ -57,6 +68,19 @@ AS_IN_NODEJS = {
     "one_instance_after_await": """
         import { state } from "./lib"; import { add } from "./lib/plugins"; import "./lib/settings";
         state.n = 0; await add("./plugin.ts"); const result = state.n;""",
+    "nearest_package_despite_await": 'import "./lib/paused"; import { n as result } from "./lib/pinned";',
+    "one_instance_despite_unused_code": """
+        import "./lib/annotated"; import { state } from "./lib"; import { add } from "./lib/plugins";
+        await add(new URL("./lib/plugin.ts", import.meta.url).href); const result = state.n;""",
+    "one_instance_from_commonjs_despite_await": """
+        import "./lib/paused"; import { state } from "./lib"; import { load } from "./lib/lazy.cjs";
+        await load(); const result = state.n;""",
+    "computed_name_despite_await": """
+        import "./lib/paused"; import "./lib";
+        const name = "answer", result = (await import(`./plugins/${name}`)).n;""",
+    "computed_javascript_name_despite_await": """
+        import "./lib/paused"; import "./lib";
+        const name = "answer", result = (await import(`./plugins/${name}.js`)).n;""",
     "imported_for_its_effects": 'import "./pure/register"; import { state } from "./lib"; const result = state.n;',
     "thread": """
         import { once } from "node:events"; import { Worker } from "node:worker_threads";
@@ -82,6 +106,10 @@ AS_IN_A_BUNDLE = {
     "after_await": 'import "./lib/settings"; import { n as result } from "./lib/configured";',
     "unused_module": 'import { n as result } from "./pure";',
     "cycle": 'import { n as result } from "./lib/hen";',
+    "after_await_with_packages_and_a_pattern": """
+        import "./lib/settings"; import { n } from "./lib/builtin";
+        const name = "answer", result = n & (await import(`./plugins/${name}.ts`)).n;""",
+    "unused_module_that_resolves_differently": 'import { n as result } from "./pure/page";',
 }
 WORKERS = AS_IN_NODEJS | AS_IN_A_BUNDLE
 
