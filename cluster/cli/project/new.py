@@ -66,10 +66,6 @@ def new(
     """
     _check(name, template)
     lang = lang or template.languages[0]
-    if lang in GUESTS and name == "moot":
-        raise _usage_error(
-            "a WebAssembly project cannot be named moot, because it uses a library of that name", "choose another name"
-        )
     if lang not in template.languages:
         raise _usage_error(f"the template {template} is not available in {lang}", "omit --template or --lang")
     folder = Path(name)

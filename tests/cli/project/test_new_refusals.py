@@ -42,6 +42,13 @@ def test_other_languages_have_only_the_counter_template(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+def test_a_webassembly_project_cannot_have_the_name_of_its_library(tmp_path: Path) -> None:
+    refused = called("new", "moot", "--lang", "rust", cwd=tmp_path)
+    assert refused.code == 2
+    assert "the name moot is reserved" in refused.err
+    assert list(tmp_path.iterdir()) == []
+
+
 @pytest.mark.parametrize(
     "name", ["Duel", "../duel", "1st", "class", "true", "json", "cluster", "system", "", "a/b", "düll", "x" * 64, "a\n"]
 )
