@@ -1,6 +1,7 @@
 """Tests that a failed fetch of an issuer's keys names its cause."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,7 @@ from cluster.foundation.security.certificates import CertificateAuthority
 from cluster.node import issuer_keys
 from cluster.node.issuer_keys import DISCOVERY, KEY_SET, fetch_keys
 from tests.node.issuer import local_issuer
+from tests.router.scripted import Transport
 
 
 def page(status, body=b""):
@@ -54,18 +56,17 @@ async def test_keys_are_fetched_only_over_https_and_without_credentials(issuer, 
     assert issuer.asked == [DISCOVERY]
 
 
-async def test_a_fetch_closes_its_connections(issuer, monkeypatch):
-    open_connection = asyncio.open_connection
-    writers = []
+async def test_a_fetch_closes_its_connection_although_the_issuer_keeps_it_open(issuer, monkeypatch):
+    reader = asyncio.StreamReader()
+    reader.feed_data(b"HTTP/1.1 " + page(500))
+    transport = Transport()
 
-    async def record(*address, **options):
-        reader, writer = await open_connection(*address, **options)
-        writers.append(writer)
-        return reader, writer
+    async def connect(*address, **options):
+        return reader, SimpleNamespace(write=transport.write, transport=transport)
 
-    monkeypatch.setattr(asyncio, "open_connection", record)
+    monkeypatch.setattr(asyncio, "open_connection", connect)
     await cause_of(issuer.base, issuer.ca)
-    assert [each.is_closing() for each in writers] == [True, True]
+    assert transport.is_closing()
 
 
 async def test_a_fetch_is_limited_in_time(issuer, monkeypatch):

@@ -8,12 +8,13 @@ import threading
 
 import pytest
 
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, IdentityFenced
 from cluster.foundation.config import load
 from cluster.ids import NodeId
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.issuer_keys import KeyRefresher
 from cluster.node.loop import monotonic_ms
+from cluster.node.membership.data_directory import check_not_fenced
 from cluster.node.monitoring.handler_failures import HandlerFailures
 from cluster.node.node import Node
 from cluster.node.router.node import RouterNode
@@ -126,6 +127,24 @@ async def test_a_node_ends_once_another_process_has_taken_its_place(member):
     member.on_replaced(NodeId("n2"))
     with pytest.raises(ClusterError, match="n1"):
         await asyncio.wait_for(member.wait(), 10)
+
+
+async def test_a_node_that_finds_a_rival_cluster_ends_and_cannot_start_again(member, tmp_path):
+    member.network.split_brain._stop("another cluster has this node")
+    with pytest.raises(IdentityFenced):
+        await asyncio.wait_for(member.wait(), 10)
+    with pytest.raises(IdentityFenced, match="another cluster has this node"):
+        check_not_fenced(tmp_path)
+
+
+async def test_a_node_compares_shard_maps_when_a_peer_with_other_settings_connects(member, monkeypatch):
+    compared = []
+    monkeypatch.setattr(type(member.network.map_check), "find_conflicts", lambda check: compared.append(peer))
+    monkeypatch.setattr(type(member.transport), "differences", {"n3": "shard_count"})
+    monkeypatch.setattr(type(member.loop), "on_connected", lambda *args: None)
+    for peer in ("n2", "n3"):
+        member.on_connected(NodeId(peer), 1)
+    assert compared == ["n3"]
 
 
 async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router, monkeypatch):

@@ -269,3 +269,19 @@ async def test_a_divergence_is_logged_as_an_error_unless_it_was_healed(
     loop._log_divergences()
     loop.stop()
     assert [record.levelname for record in caplog.records] == ["WARNING" if remedy is Resolution.HEALED else "ERROR"]
+
+
+async def test_the_idle_time_before_a_turn_is_no_standstill(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = MagicMock(return_value=0.0)
+    monkeypatch.setattr("cluster.node.loop.monotonic_ms", clock)
+    core = quiet_core(step=lambda now_ms, wall_ms: Ready(), apply=lambda now_ms: Ready())
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, pytest.fail, MagicMock(), MagicMock())
+
+    clock.return_value = 60_000.0
+    turns = loop.turns
+    loop.wake()
+    for _ in range(3):
+        await asyncio.sleep(0)
+    loop.stop()
+    assert loop.turns > turns
+    core.network.stood_still.assert_not_called()

@@ -6,6 +6,7 @@ from cluster.errors import InvalidRequest
 from cluster.replay import dropped_values
 from cluster.replay.dropped_values import RecoveredValues, regained
 from cluster.replay.verify import Replay
+from cluster.shard.model.code.routes import no_renames
 from cluster.simulate import simulate
 from tests.node.admin.field_versions import code
 
@@ -34,13 +35,13 @@ class Notes:
         self.upgrade("label", "headline")
         self.upgrade("name", "title")
 
-    def recover(self, **changed):
+    def recover(self, renames_of=no_renames, **changed):
         history = self.simulation.history()
         replay = Replay(history)
         replay.begin()
         for row in history["commands"]:
             replay.step(row)
-        return regained(history | changed, replay.live.program, replay.live.instance.dump(), {})
+        return regained(history | changed, replay.live.program, replay.live.instance.dump(), {}, renames_of)
 
     def repair(self, values):
         self.simulation.repair(values.patch, reason=values.reason)
@@ -97,6 +98,19 @@ def test_the_latest_loss_is_recovered_first_and_supersedes_older_values(notes):
     notes.repair(latest)
     notes.simulation.repair(replacing("", "/name"), reason="no longer wanted")
     assert notes.recover().patch == replacing("one", f"{notes.row(0)}/title")
+
+
+def test_a_field_that_a_rollback_did_not_rename_back_is_recovered(notes):
+    """Before log version 8, a rollback undid no renames. Here, `name` should have taken the value of `label`."""
+    notes.upgrade("label", "title", "name")
+    renamed = notes.simulation.history()["commands"][-1]["code_hash"]
+    notes.simulation.deploy(notes.define(code(3, "name", "title") + DISCARD + '    label: str = field.public("")\n').Notes)
+    notes.ann.touch()
+
+    def renames_of(before, after):
+        return {"": {"name": "label", "label": ""}} if before.hex() == renamed != after.hex() else {}
+
+    assert replacing("one", "/name")[0] in notes.recover(renames_of).patch
 
 
 def test_a_new_document_regains_nothing_from_a_deleted_one(notes):

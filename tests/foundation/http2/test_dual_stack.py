@@ -3,11 +3,13 @@
 import asyncio
 import errno
 import socket
+import ssl
 
 import pytest
 
 from cluster.foundation.http2 import dual_stack
 from cluster.foundation.http2.dual_stack import bind_tcp, create_server, is_dual_stack, unmap_address
+from cluster.foundation.http2.server.server import Http2Server
 
 
 class Socket:
@@ -72,3 +74,13 @@ async def test_a_cancelled_start_keeps_no_port(monkeypatch):
     with pytest.raises(asyncio.CancelledError):
         await create_server(asyncio.Protocol, "127.0.0.1", 0)
     assert [each.sockets for each in servers] == [()]
+
+
+async def test_a_tls_server_on_the_wildcard_listens_on_a_dual_stack_socket(monkeypatch):
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        monkeypatch.setattr("cluster.foundation.http2.server.tls.bind_tcp", lambda host, port, reuse_port: bound)
+        server = Http2Server({})
+        assert await server.listen("::", 0, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) == bound.getsockname()[1]
+        assert bound.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+        await server.stop(0)

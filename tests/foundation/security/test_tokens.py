@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
-from cluster.errors import InvalidName, Unauthenticated
+from cluster.errors import InvalidName, InvalidRequest, Unauthenticated
 from cluster.foundation.security import tokens
 from cluster.foundation.security.tokens import FAILED_SIGNATURES_PER_SECOND, LEEWAY_S, Token, TokenSigner, TokenVerifier
 from cluster.ids import Principal
@@ -157,3 +157,8 @@ def test_the_token_cache_is_bounded(verifier: TokenVerifier, monkeypatch: pytest
     for token in [*made, *made]:
         assert verifier.verify(token, HERE, NOW_S)
     assert len(verifier._known) == 2
+
+
+def test_claims_that_are_not_a_json_object_are_rejected(verifier: TokenVerifier) -> None:
+    with pytest.raises(InvalidRequest, match="not valid JSON"):
+        verifier.read_claims(jwt.PyJWS().encode(b"[]", KEY, "EdDSA"))

@@ -105,3 +105,18 @@ def test_a_download_uses_the_local_replica_until_it_fails_once(local_parts, aske
     seen = []
     run_command(LaggingGateway().download(("192.0.2.1", 1), size=3 * PART_BYTES), lambda passed_ms: None)
     assert seen == asked
+
+
+def test_an_upload_over_a_thin_link_sends_one_chunk_at_a_time():
+    class ThinGateway(Gateway):
+        async def run(self, operation, remaining_ms):
+            chunks.append(operation)
+            peaks.append(len(chunks))
+            await asyncio.sleep(len(operation.payload) / PART_BYTES)
+            chunks.remove(operation)
+            return await super().run(operation, remaining_ms)
+
+    chunks = []
+    peaks = []
+    round_trips(ThinGateway().upload())
+    assert max(peaks) == 1
