@@ -5,6 +5,7 @@ import gc
 import os
 import socket
 import threading
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -59,6 +60,14 @@ def record_stops(monkeypatch, **methods):
     return stopped
 
 
+def elect(node, monkeypatch):
+    """Start the first election now, rather than after a timeout."""
+    with monkeypatch.context() as patch:
+        patch.setattr(node.core, "peers", ())
+        node.core.campaign_if_alone(monotonic_ms())
+    node.loop.wake()
+
+
 @pytest.fixture
 async def member(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.node.node.BOOTSTRAP_RETRY_MS", 2)
@@ -71,10 +80,7 @@ async def member(tmp_path, monkeypatch):
 
 @pytest.fixture
 async def router(member, monkeypatch):
-    with monkeypatch.context() as patch:  # a router can join only after the first election
-        patch.setattr(member.core, "peers", ())
-        member.core.campaign_if_alone(monotonic_ms())
-    member.loop.wake()
+    elect(member, monkeypatch)
     await comes(lambda: bool(member.core.metadata.current.nodes))
     client, peer = choose_ports(1, 2)[0]
     settings = {"join": f"127.0.0.1:{member.config.peer_port}", "client_port": client, "peer_port": peer}
@@ -147,8 +153,29 @@ async def test_a_node_compares_shard_maps_when_a_peer_with_other_settings_connec
     assert compared == ["n3"]
 
 
+async def test_a_node_compares_shard_maps_when_its_metadata_changes(member, monkeypatch):
+    compared = asyncio.Event()
+    monkeypatch.setattr(type(member.network.map_check), "find_conflicts", lambda check: compared.set())
+    elect(member, monkeypatch)
+    await asyncio.wait_for(compared.wait(), 10)
+    assert member.core.metadata.current.version > 0
+
+
+async def test_a_node_stops_its_span_export_even_if_it_fails_to_start(tmp_path, monkeypatch):
+    export = Mock()
+    monkeypatch.setattr("cluster.node.node.build_span_export", lambda config: export)
+    monkeypatch.setattr("cluster.node.node.check_addresses", Mock(side_effect=OSError("the port is taken")))
+    with pytest.raises(OSError, match="the port is taken"):
+        await create_node(tmp_path).start()
+    export.stop.assert_called_once()
+
+
 async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router, monkeypatch):
     stopped = record_stops(monkeypatch, analysis=(CodeAnalysis, "stop"), collector=(type(member.loop.collector), "stop"))
+    export = Mock()
+    tracing = MagicMock()
+    monkeypatch.setattr("cluster.node.router.node.build_span_export", lambda config: export)
+    monkeypatch.setattr("cluster.node.router.node.build_tracing", lambda *args: tracing)
     relays = []
 
     async def relay(*args):
@@ -164,9 +191,10 @@ async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router,
     assert is_free(router.config.peer_port)
     assert all(task.cancelling() for task in relays)
     assert stopped == {"analysis", "collector"}
+    assert (export.stop.call_count, tracing.stop.call_count) == (1, 1)
 
 
-async def test_a_router_ends_with_the_error_of_a_background_task(router, monkeypatch):
+async def test_a_router_ends_with_the_first_error_of_its_background_tasks(router, monkeypatch):
     async def fail(*args):
         raise KeyError("a bug")
 
@@ -174,3 +202,7 @@ async def test_a_router_ends_with_the_error_of_a_background_task(router, monkeyp
     await router.start()
     with pytest.raises(KeyError, match="a bug"):
         await asyncio.wait_for(router.wait(), 10)
+
+    router._fail(ValueError("a consequence"))
+    with pytest.raises(KeyError, match="a bug"):
+        await router.wait()

@@ -285,3 +285,18 @@ async def test_the_idle_time_before_a_turn_is_no_standstill(monkeypatch: pytest.
     loop.stop()
     assert loop.turns > turns
     core.network.stood_still.assert_not_called()
+
+
+async def test_the_timer_of_a_deadline_never_fires_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.node.loop.monotonic_ms", lambda: 0.0)
+    core = quiet_core(step=lambda now_ms, wall_ms: Ready(), apply=lambda now_ms: Ready())
+    core.deadline_ms = 10.9
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, pytest.fail, MagicMock(), MagicMock())
+    with monkeypatch.context() as patch:
+        call_later = MagicMock()
+        patch.setattr(asyncio.get_running_loop(), "call_later", call_later)
+        loop.wake()
+        for _ in range(3):
+            await asyncio.sleep(0)
+        loop.stop()
+    assert call_later.call_args.args[0] * 1000 >= core.deadline_ms

@@ -82,3 +82,11 @@ def test_a_viewer_whom_the_gate_denies_has_no_past_view():
     for is_agent in (True, False):
         views = views_of(history, Principal.parse(AGENT), AssumedRoles({"is_agent": is_agent}))
         assert [view is not None for view in views.values()] == [is_agent]
+
+
+def test_an_unknown_role_denies_even_where_a_policy_negates_it():
+    policy = "\n    @read.policy\n    def is_outsider(self, who: Principal) -> bool:\n        return not self.is_agent(who)\n"
+    history = HelpDesk(SOURCE + policy + '    hint: str = field.visible(is_outsider, "Wait")\n', nodes=1).history()
+    for given, hint in (({"is_agent": False}, "Wait"), ({}, None)):
+        (view,) = views_of(history, Principal.parse(CUSTOMER), AssumedRoles(given)).values()
+        assert view.get("hint") == hint

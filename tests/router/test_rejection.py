@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -63,3 +64,14 @@ async def test_a_connection_is_closed_when_it_expires_or_is_the_oldest_at_the_li
 
     server.connections.clear()
     await server.stop(0)
+
+
+async def test_a_connection_is_closed_at_the_tick_that_completes_its_lifetime():
+    server = too_many_connections(7)
+    server.loop = Mock(time=Mock(return_value=0.0))
+    connection = Connection()
+    server.connections.add(connection)
+    server._tick()
+    server.loop.time.return_value = LIFE_S
+    server._tick()
+    assert connection.is_closing()

@@ -116,7 +116,11 @@ def test_an_upload_over_a_thin_link_sends_one_chunk_at_a_time():
             chunks.remove(operation)
             return await super().run(operation, remaining_ms)
 
+    async def upload_later():
+        await asyncio.sleep(1000)
+        await ThinGateway().upload()
+
     chunks = []
     peaks = []
-    round_trips(ThinGateway().upload())
+    run_command(upload_later(), lambda passed_ms: None)
     assert max(peaks) == 1

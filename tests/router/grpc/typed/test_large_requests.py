@@ -90,3 +90,8 @@ def test_the_widest_message_of_a_space_decides_how_much_is_parsed_at_once():
         return isinstance(server.request(server.api.methods["Put"], data)[0], LargeMessage)
 
     assert [is_in_parts(size), is_in_parts(size + 1)] == [False, True]
+
+
+def test_a_length_of_more_than_ten_bytes_is_rejected():
+    with pytest.raises(InvalidRequest, match="cannot decode"):
+        RequestParser("Request", b"\x1a" + b"\x80" * 10 + b"\x00", 0).parse(DescriptorProto)
