@@ -18,7 +18,7 @@ IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
 async def shared_link(tab: Tab, label: str) -> str:
     await tab.run("navigator.clipboard.writeText = async (text) => { window.copied = text; }; window.copied = ''")
     await click(tab, label)
-    return await tab.until("window.copied")
+    return str(await tab.until("window.copied"))
 
 
 async def new_note(tab: Tab, html: str) -> None:

@@ -314,7 +314,7 @@ def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
     return value.replace(*parts, **named)
 
 
-def _replace_in_date_until_3(*given: Any, **named: Any) -> date:
+def _replace_in_date_until_3(*given: Any, **named: Any) -> Any:
     """The unbound `date.replace` of bundle formats 1 to 3, whose errors are Python's own."""
     if given and isinstance(given[0], datetime):
         return _replace_in_date(*given, **named)
