@@ -15,6 +15,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, Principal
 from cluster.replay.audit import audit
 from cluster.simulate.importing import load
+from cluster.simulate.kit import TestKit
 
 SOURCE = """from moot import Command, Document, Identity, OrderedSet, Principal, Refused, field, on, read
 
@@ -217,3 +218,21 @@ def test_malformed_claims_are_not_logged(team, payload):
 def test_a_wrong_declaration_is_rejected(tmp_path, old, new, edition, complaint):
     with pytest.raises(InvalidBundle, match=complaint):
         team_class(tmp_path, old, new, edition).simulate()
+
+
+def test_a_single_name_is_not_taken_for_a_list_of_groups(team):
+    with pytest.raises(TypeError, match=r"groups=\['leads'\]"):
+        team.visitor(ANN).identify(email=EMAIL, groups="leads")
+
+
+def test_the_kit_passes_claims_and_their_times(tmp_path):
+    kit = TestKit(team_class(tmp_path))
+
+    def ask(do, **request):
+        return msgspec.json.decode(kit.answer(msgspec.json.encode({"do": do, **request})))
+
+    ask("simulate", who=BOSS)
+    ask("send", who=BOSS, name="invite", args={"email": EMAIL})
+    claims = {"email": EMAIL, "groups": ["leads"], "expires": "2999-01-01T00:00:00+00:00"}
+    assert ask("identify", who=ANN, args=claims) == {"ok": None}
+    assert ask("view", who=ANN)["ok"]["members"] == {ANN: ["leads"]}

@@ -6,8 +6,10 @@ test_multiple_documents.py covers whole simulations.
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
+from cluster.ids import DocumentId
 from cluster.shard.model.entries import SUBSCRIBER, principal_of
 from cluster.shard.reads.subscribers import SubscribeOrder
 from cluster.simulate.partition import Partition
@@ -24,3 +26,15 @@ def test_a_partition_tracks_only_unfinished_operations() -> None:
     partition.leaving(7, [Operation(1, Kind.UNWATCH, "purse", "b", SUBSCRIBER, payload=order)])
     partition.arriving(7, [Reply(1)])
     assert not partition._about
+
+
+@pytest.mark.parametrize(
+    ("alone", "for_code", "waits"),
+    [("purse/a", False, True), ("card/b", False, True), ("purse/other", False, False), ("purse/other", True, True)],
+)
+def test_a_watch_waits_if_either_end_is_cut_off_and_a_shared_one_stands_for_its_whole_space(alone, for_code, waits) -> None:
+    order = msgspec.structs.replace(SubscribeOrder("purse/a", "card", ".card/b"), for_code=for_code)
+    watch = Operation(1, Kind.WATCH, "card", "b", SUBSCRIBER, payload=msgspec.json.encode(order))
+    partition = Partition()
+    partition.isolate(DocumentId.parse(alone))
+    assert partition.leaving(7, [watch]) == (([], [watch]) if waits else ([watch], []))

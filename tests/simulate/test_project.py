@@ -114,3 +114,15 @@ def test_only_a_deployment_needs_the_page_that_a_script_builds(tmp_path: Path) -
     assert called("space", "schema", ".", "--format", "typescript", cwd=tmp_path).code == 0
     with pytest.raises(InvalidBundle, match="has no file"):
         Project.read(tmp_path, read_bundle).classes(local_loader(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("comment", "description", "is_explicit"),
+    [("", "", False), ('# moot: edition = "0.5"\n', "", True), ("", 'edition = "0.5"', True)],
+)
+def test_a_project_is_pinned_by_its_description_or_its_code(tmp_path: Path, comment, description, is_explicit) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    (tmp_path / "game.py").write_text(comment + (tmp_path / "game.py").read_text())
+    (tmp_path / "pyproject.toml").write_text(f'[tool.moot]\ndocument = "game.py"\n{description}\n')
+    project = Project.read(tmp_path)
+    assert (project.pin is not None, project.is_explicit) == (is_explicit, is_explicit)

@@ -235,3 +235,23 @@ def test_values_follow_their_fields_through_random_deployments_and_rollbacks(def
             ann.fill()
             filled = standing[-1]
     assert board.replay().equal
+
+
+def test_a_rollback_brings_back_the_refusal_classes_that_the_test_imported(define: Define) -> None:
+    source = flat(1, "a") + "        raise Full()\n"
+    source = source.replace("class Board", "from cluster import Refused\nclass Full(Refused):\n    pass\nclass Board")
+    first = define(source)
+    board = first.Board.simulate()
+    board.deploy(define(source + "# changed\n").Board)
+    board.rollback()
+    with pytest.raises(first.Full):
+        board.visitor("ann@acme").fill()
+
+
+def test_after_a_rollback_new_code_follows_the_restored_code(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    board.deploy(define(flat(1, "a") + "    @on.message\n    def more(self, ctx: Command) -> None: ...\n").Board)
+    board.rollback()
+    board.deploy(define(flat(2, "a", "x")).Board)
+    board.visitor("ann@acme").fill()
+    assert board.state == {"a": "a", "x": "x"}

@@ -434,3 +434,23 @@ def test_presence_fields_are_typed_by_connection() -> None:
     schema = schema_of(example("cursors"))
     assert "cursors: NotRequired[dict[str, Cursor]]" in python_stub(schema, "cursors")
     assert "cursors?: Record<string, Cursor>;" in typescript_stub(schema, "cursors")
+
+
+def test_the_python_client_lists_its_refusals_with_their_optional_arguments(tmp_path: Path) -> None:
+    (tmp_path / "refusing_client.py").write_text(python_stub(schema_of(AWKWARD), "x"))
+    client = loaded(tmp_path / "refusing_client.py")
+    assert client.Exact in client.REFUSALS
+    assert (client.Exact(3).minimum, client.Exact(3).reason) == (3, None)
+
+
+def test_the_typescript_document_has_a_method_for_its_constructor_and_each_message() -> None:
+    source = (
+        "from cluster import Command, Document, anyone, on, read\n"
+        "class Diary(Document):\n    gate = anyone\n"
+        "    @on.message\n    def clear(self, ctx: Command) -> None: ...\n"
+        "    @read.view\n    def pages(self) -> int:\n        'How long it is.'\n        return 0\n"
+    )
+    text = typescript_stub(BundleLoader().load(from_source(source).encode()).schema(), "x")
+    document = text.partition("export interface Diary {\n")[2].partition("\n}")[0]
+    assert [line.strip().partition("(")[0] for line in document.splitlines()] == ["create", "read", "delete", "clear"]
+    assert "  /** How long it is. */\n  pages" in text

@@ -72,3 +72,15 @@ def test_a_batch_is_retried_only_while_it_makes_progress():
     assert run_import(4, lambda keys: accept(1, keys)).transferred == 4
     with pytest.raises(Unavailable):
         run_import(4, lambda keys: accept(0, keys))
+
+
+def test_the_size_of_batches_does_not_depend_on_how_long_the_import_has_run():
+    sizes = []
+
+    async def accept(keys):
+        sizes.append(len(keys))
+        await asyncio.sleep(0.5)
+        return [{}] * len(keys)
+
+    run_import(600, accept)
+    assert sizes[:-1] == sorted(sizes[:-1])

@@ -138,3 +138,30 @@ async def test_an_export_cannot_be_imported_under_a_deleted_name(dry_run: bool) 
     text = as_text(io.BytesIO(SAMPLE.read_bytes()), "", lambda note: None)
     with pytest.raises(Refused, match="space customer was deleted, and its name cannot be reused"):
         await import_export(admin, "customer", text, verify(text), Report(lambda problem: None), dry_run=dry_run)
+
+
+@pytest.mark.parametrize("title", ["Key,exported,by,Ann,today", "Sorted by,key"])
+async def test_the_header_is_the_first_line_with_the_key_and_a_declared_column(title: str) -> None:
+    text = f"{title}\nkey,visits,note\n007,3,x\n"
+    assert await imported(text.encode(), ignored=("note",)) == ({"007": DEFAULTS | {"full_name": "", "visits": 3}}, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('[{"key": "a"}\n{"key": "b"}]', "line 2: invalid JSON: expected ','"),
+        ('[{"key": "a", "visits": ' + "1" * 5_000 + "}]", "line 1: invalid JSON: .* too long a number"),
+    ],
+    ids=["comma", "number"],
+)
+async def test_a_malformed_array_is_refused_with_its_line(text: str, cause: str) -> None:
+    with pytest.raises(WrongUsage, match=cause):
+        await imported(text.encode())
+
+
+async def test_an_object_of_objects_is_a_file_of_records_only_without_a_key_column() -> None:
+    states, _ = await imported(b'{"a": {"visits": 1}, "b": {"visits": 2}}')
+    assert {key: state["visits"] for key, state in states.items()} == {"a": 1, "b": 2}
+    for row in (b'{"fields": {"visits": 1}}', b'{"visits": 1}', b"{1: {}}"):
+        states, problems = await imported(row)
+        assert (states, [(each.line, each.key) for each in problems]) == ({}, [(1, "")]), row

@@ -16,6 +16,7 @@ from cluster.ids import DocumentId
 from cluster.replay.verify import replay
 from cluster.shard.model.entries import RULES, SEMANTICS
 from cluster.simulate.node import SimulatedNode
+from cluster.tools.transfer import overdue_alarms
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
 
 TIMER = """
@@ -290,3 +291,13 @@ async def test_alarms_are_not_sent_to_a_node_that_ignores_them(timer, target):
     with pytest.raises(InvalidRequest, match=r"a release before 0\.8"):
         await timer.put_back(target, snapshot, with_alarms=True)
     assert await timer.snapshot() == before
+
+
+async def test_a_state_is_rejected_if_it_has_too_many_overdue_alarms(team, monkeypatch):
+    monkeypatch.setattr(overdue_alarms, "FIRINGS_MAX", 1)
+    for word in ("one", "two"):
+        await team.send("set", word=word, ms=1_000)
+    snapshot = await team.snapshot()
+    team.wait(2_000)
+    with pytest.raises(InvalidRequest, match="still overdue after 1 firings"):
+        await team.put_back(A, snapshot, with_alarms=True)
