@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
+from cluster.documents.deploy.bundle import from_path
+from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
-from cluster.simulate.importing import BundleFinder, load
+from cluster.simulate.importing import BundleFinder, load, local_loader, source_file
 from tests.workers import parcels
 
 GAME = """
@@ -118,3 +120,11 @@ def test_functions_of_a_package_are_imported_from_their_files_and_get_the_classe
         assert shop.state["log"] == ["paid 5"]
         with pytest.raises(ModuleNotFoundError):
             import_module(f"{package}.nothing")
+
+
+def test_a_class_finds_its_file_although_its_bundle_was_first_loaded_without_one(tmp_path: Path) -> None:
+    path = tmp_path / "board.py"
+    path.write_text(f"from moot import Document, anyone\n\nclass Board(Document):\n    gate = anyone\n# {tmp_path}\n")
+    bundle = from_path(path)
+    BundleLoader().load(bundle.encode())
+    assert source_file(local_loader(tmp_path)(bundle).declaration.cls) == path

@@ -122,3 +122,13 @@ def test_a_scenario_that_can_show_nothing_fails() -> None:
         assert_hidden(unsteady, secrets="left", viewer=BOB)
     with pytest.raises(TypeError, match="must not be `async`"):
         assert_hidden(waiting, secrets=SECRETS, viewer=BOB)
+
+
+def test_an_ask_is_compared_although_the_scenario_never_looks_at_it() -> None:
+    def scenario(secret: str) -> None:
+        teller = Teller.simulate()
+        teller.visitor(ANN).keep(secret=secret, channel="ask")
+        teller.visitor(BOB).view()
+
+    with pytest.raises(Leak, match="the asks"):
+        assert_hidden(scenario, secrets=SECRETS, viewer=BOB)

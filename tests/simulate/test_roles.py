@@ -9,6 +9,38 @@ from cluster.simulate import Leak, assert_hidden
 from tests.simulate.roles_desk import Organization, Ticket
 
 AGENT, CUSTOMER = "al@acme", "cy@acme"
+ASKING = """# moot: edition = "0.8"
+from datetime import timedelta
+from moot import Command, Document, Maybe, Principal, anyone, field, on, read
+
+class Organization(Document, space="orgs"):
+    gate = anyone
+    agents: list[Principal] = field.private()
+
+    @read.policy(shared_with="tickets")
+    def is_agent(self, who: Principal) -> bool:
+        return who in self.agents
+
+    @on.message
+    def employ(self, ctx: Command, agents: list[Principal]) -> None:
+        self.agents = agents
+
+class Ticket(Document, space="tickets"):
+    is_agent = read.policy_of(Organization.is_agent, key="org")
+    org: str = field.public("acme")
+
+    @read.gate
+    def gate(self, who: Principal) -> bool:
+        return who.agent != "al" or self.is_agent(who)
+
+    @on.message
+    def escalate(self, ctx: Command, to: Principal) -> None:
+        ctx.ask(to, "Help", then=self.answered, within=timedelta(days=1))
+
+    @on.answer
+    def answered(self, ctx: Command, value: Maybe[str]) -> None:
+        pass
+"""
 
 
 def help_desk(note="Reboot"):
@@ -75,3 +107,11 @@ def test_a_partition_withdraws_a_verdict_that_another_ticket_requested():
 
     second.join()
     assert screen.view == {"org": "acme", "notes": ""}
+
+
+def test_the_asks_of_a_principal_whom_another_document_admits_are_listed(define):
+    module = define(ASKING)
+    ticket = module.Ticket.simulate()
+    ticket.beside(module.Organization, key="acme").visitor(AGENT).employ(agents=[AGENT])
+    ticket.visitor(CUSTOMER).escalate(to=AGENT)
+    assert [ask.request for ask in ticket.visitor(AGENT).asks()] == ["Help"]

@@ -64,6 +64,7 @@ async def test_only_the_steps_of_a_call_run_in_its_pool(functions, other_loop):
 
 
 async def test_a_cancelled_call_cleans_up_and_leaves_no_step_in_the_pool(functions, other_loop):
+    pool = asyncio.get_running_loop()
     began = asyncio.Event()
     events = []
     background = []
@@ -84,6 +85,7 @@ async def test_a_cancelled_call_cleans_up_and_leaves_no_step_in_the_pool(functio
         try:
             await asyncio.Event().wait()
         finally:
+            await run_on(pool, where)
             events.append("the function has cleaned up")
 
     call = asyncio.create_task(functions.call(POOL_CLIENT, function, (), HOUR))
@@ -123,3 +125,17 @@ async def test_a_call_that_blocks_its_loop_is_abandoned_and_keeps_its_value(func
     finally:
         released.set()
     assert (await asyncio.wrap_future(abandoned.value.thread)).unwrap() == "late"
+
+
+async def test_an_overdue_call_is_stopped_but_not_abandoned_while_its_loop_responds(functions, monkeypatch):
+    monkeypatch.setattr(function_loop, "OVERDUE_S", HOUR.total_seconds())
+    pool = asyncio.get_running_loop()
+
+    async def function():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await run_on(pool, where)
+
+    with pytest.raises(TimeoutError, match="stopped after 0 s"):
+        await functions.call(POOL_CLIENT, function, (), timedelta(0))

@@ -67,8 +67,9 @@ def test_edition_0_5_asks_once_for_a_long_log_and_again_right_after_a_success(pi
     assert (room.requests(), has_timers(room.note)) == ([], False)
 
 
-def test_edition_0_5_retries_a_failed_compaction_after_a_delay(pinned_class):
-    room = room_of(pinned_class)
+@pytest.mark.parametrize("edition", ["note_class", "pinned_class"])
+def test_a_failed_compaction_of_a_long_log_is_retried_soon(request, edition):
+    room = room_of(request.getfixturevalue(edition))
     room.grow(COMPACT_BYTES_MIN)
     room.compactor.asks()[0].refuse("out of memory")
     assert room.requests() == []

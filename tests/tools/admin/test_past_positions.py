@@ -59,6 +59,7 @@ async def test_a_follower_is_asked_if_the_leader_does_not_respond():
         ("1.1 create, 1.2 send, 1.5 send", 10, Position(1, 1)),
         ("1.1 create, 1.2 send, 1.5 send", 30, Position(1, 5)),
         ("1.1 create failed", 10, None),
+        ("0.1 create failed, 1.1 create", 10, None),
         ("1.3 erase", 10, None),
         ("1.3 erase failed", 10, Position(1, 3)),
         ("1.3 erase history", 10, Position(1, 3)),

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, Overloaded
+from cluster.tools.devserver import development_node
 from cluster.tools.devserver.development_node import DevelopmentNode
+from cluster.tools.devserver.workers import DevelopmentWorkers
 from tests.tools.devserver.projects import HEAD, add, document, save
 
 
@@ -151,3 +153,28 @@ def test_after_a_night_of_sleep_a_repeated_alarm_fires_once(tmp_path: Path) -> N
     now_ms += 10 * 3_600_000
     node.tick()
     assert add(node, "") == 102
+
+
+def test_a_viewer_without_readers_makes_room_for_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(development_node, "VIEWERS_MAX", 1)
+    save(tmp_path / "game.py", "Lobby")
+    node = DevelopmentNode(tmp_path / "game.py", lambda: 1_800_000_000_000, seed=1)
+    node.look_at_files()
+    main = node.document("lobby", "main")
+    node.viewer("ann", main)
+    node.viewer("bob", main).readers = 1
+    with pytest.raises(Overloaded, match="at most 1 viewers"):
+        node.viewer("cy", main)
+
+
+def test_worker_functions_are_loaded_once_a_file_has_any(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    reports: list[str] = []
+    node = DevelopmentNode(tmp_path / "game.py", lambda: 1_800_000_000_000, seed=1)
+    workers = DevelopmentWorkers(node, reports.append, lambda: None)
+    workers.look_at_files()
+    assert reports == []
+    source = "from moot.workers import worker\n\n@worker('echo@acme')\ndef echo(word: str) -> str:\n    return word\n"
+    (tmp_path / "echoes.py").write_text(source)
+    workers.look_at_files()
+    assert [report.rpartition(".")[2] for report in reports] == ["echo answers str for echo@acme"]

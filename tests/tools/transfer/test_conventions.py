@@ -360,3 +360,13 @@ async def test_a_note_names_the_option_for_the_other_reading(text, column, defau
     assert await stored(text, column, notes=notes) == default
     (null,) = re.findall(r"use --null '(.*?)'", "\n".join(notes))
     assert await stored(text, column, null=null) == advised
+
+
+async def test_a_refusal_names_the_member_that_does_not_fit():
+    states, (problem,) = await import_file(BUNDLE, line("address", '{"since": "soon"}').encode())
+    assert states == {}
+    assert "Address.since" in problem.cause
+
+
+async def test_a_member_of_fields_that_is_named_key_is_a_field():
+    assert await stored('{"key": "0", "fields": {"key": "inner"}}', "key") == ["inner"]

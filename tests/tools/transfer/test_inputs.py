@@ -165,3 +165,8 @@ async def test_an_object_of_objects_is_a_file_of_records_only_without_a_key_colu
     for row in (b'{"fields": {"visits": 1}}', b'{"visits": 1}', b"{1: {}}"):
         states, problems = await imported(row)
         assert (states, [(each.line, each.key) for each in problems]) == ({}, [(1, "")]), row
+
+
+async def test_a_table_without_the_key_column_is_refused() -> None:
+    with pytest.raises(WrongUsage, match="no header has a column 'key'; the file starts with 'id,visits'"):
+        await imported(b"id,visits\n007,3\n")

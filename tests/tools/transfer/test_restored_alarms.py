@@ -1,6 +1,7 @@
 """Tests that restores and forks report or restore alarms, forget accepted claims, and revive no expired role."""
 
 import json
+from contextlib import nullcontext
 from functools import partial
 
 import msgspec
@@ -9,7 +10,7 @@ import pytest
 from chaos.sim.admin_calls import call_admin
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.execution.copied_state import LATE_MS_MAX, alarms_in
-from cluster.errors import InvalidPatch, InvalidRequest
+from cluster.errors import FileGone, InvalidPatch, InvalidRequest
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
@@ -301,3 +302,67 @@ async def test_a_state_is_rejected_if_it_has_too_many_overdue_alarms(team, monke
     team.wait(2_000)
     with pytest.raises(InvalidRequest, match="still overdue after 1 firings"):
         await team.put_back(A, snapshot, with_alarms=True)
+
+
+async def test_a_state_is_rejected_if_an_overdue_alarm_deletes_the_document():
+    team = Cluster(TIMER.replace('assert word != "bug"', "ctx.delete()") + ROLES)
+    await team.send("set", word="end", ms=1_000)
+    snapshot = await team.snapshot()
+    team.wait(2_000)
+    with pytest.raises(InvalidRequest, match="an overdue alarm of that state deletes s/b"):
+        await team.put_back(B, snapshot, with_alarms=True)
+
+
+async def test_an_overdue_alarm_runs_at_the_next_position_and_so_generates_unused_ids():
+    team = Cluster(
+        TIMER.replace("self.rung.append(word)", "self.rung.append(ctx.after(timedelta(days=1), self.ring, word))") + ROLES
+    )
+    await team.send("set", word="any", ms=1_000)
+    snapshot = await team.snapshot()
+    team.wait(2_000)
+    await team.put_back(B, snapshot, with_alarms=True)
+    (id,) = (await team.view(A))["rung"]
+    assert (await team.view(B))["rung"] == [id]
+
+
+async def test_a_state_of_earlier_code_is_restored_under_the_current_names_of_its_fields(timer):
+    await timer.send("nap", word="kept", ms=0)
+    timer.wait(1)
+    snapshot = await timer.snapshot()
+    renamed = TIMER.replace("rung", "heard").replace("field.public()", 'field.public(was="rung")')
+    timer.deploy(renamed.replace('"create"', '"create", version=2'))
+    await timer.send("nap", word="damage", ms=0)
+    timer.wait(1)
+    await timer.put_back(A, snapshot)
+    assert await timer.view() == {"heard": ["kept"]}
+
+
+async def test_a_document_with_withdrawn_code_is_restored_in_the_code_that_it_returns_to(timer):
+    await timer.send("nap", word="kept", ms=0)
+    timer.wait(1)
+    snapshot = await timer.snapshot()
+    timer.deploy(
+        TIMER.replace('"create"', '"create", version=2')
+        .replace("    rung: list[str] = field.public()\n", "")
+        .replace("self.rung.append(word)", "pass")
+    )
+    await timer.view()
+    timer.node.roll_back("s")
+    await timer.put_back(A, snapshot)
+    assert await timer.view() == {"rung": ["kept"]}
+
+
+@pytest.mark.parametrize("error", [FileGone("a file is lost"), InvalidRequest("no")], ids=["file", "other"])
+async def test_a_lost_file_of_the_current_state_does_not_prevent_its_replacement(timer, error):
+    async def failing_admin(method, **fields):
+        if fields.get("dry_run"):
+            raise error
+        return await timer.admin(method, **fields)
+
+    await timer.send("set", word="damage", ms=1)
+    snapshot = await timer.snapshot()
+    timer.deploy(TIMER + "# changed\n")
+    timer.wait(2)
+    with nullcontext() if isinstance(error, FileGone) else pytest.raises(InvalidRequest, match="no"):
+        await Restorer(failing_admin, "test").put_back(A, snapshot)
+    assert await timer.view() == {"rung": [] if isinstance(error, FileGone) else ["damage"]}
