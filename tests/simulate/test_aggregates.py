@@ -263,7 +263,7 @@ def test_idle_documents_get_the_code_of_a_new_aggregate(define: Define, monkeypa
 
 
 def test_the_kit_returns_only_the_value_of_an_aggregate_unless_asked_for_the_whole_result(define: Define) -> None:
-    kit = TestKit(define(GAMES + BOARD).Game)
+    kit = TestKit(define(GAMES + ROWS).Game)
 
     def ask(do, **request):
         return json.loads(kit.answer(json.dumps({"do": do, "who": "ann@acme", **request}).encode()))["ok"]
@@ -272,3 +272,4 @@ def test_the_kit_returns_only_the_value_of_an_aggregate_unless_asked_for_the_who
     value = ask("aggregate", name="Board")
     assert value["games"] == 0
     assert ask("aggregate", name="Board", whole=True)["value"] == value
+    assert ask("find", name="Board.all") == {"rows": [], "next": ""}

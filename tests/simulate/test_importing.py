@@ -126,5 +126,6 @@ def test_a_class_finds_its_file_although_its_bundle_was_first_loaded_without_one
     path = tmp_path / "board.py"
     path.write_text(f"from moot import Document, anyone\n\nclass Board(Document):\n    gate = anyone\n# {tmp_path}\n")
     bundle = from_path(path)
-    BundleLoader().load(bundle.encode())
+    program = BundleLoader().load(bundle.encode())
+    assert source_file(program.declaration.cls) is None
     assert source_file(local_loader(tmp_path)(bundle).declaration.cls) == path

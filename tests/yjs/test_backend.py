@@ -157,3 +157,10 @@ def test_a_project_gets_the_compactor_by_importing_it(tmp_path, monkeypatch, sou
 def test_a_missing_pycrdt_names_the_extra():
     program = "import sys; sys.modules['pycrdt'] = None; from moot.yjs import load"
     assert "pip install 'moot[yjs]'" in subprocess.run([sys.executable, "-c", program], capture_output=True, text=True).stderr
+
+
+async def test_a_nested_list_starts_a_line_after_the_text_of_its_item(note):
+    document = document_of(note)
+    async with edit(document) as doc:
+        doc["default"] = XmlFragment([paragraph("drinks", paragraph(paragraph("tea"), tag="list"), "and more")])
+    assert await read_text(document) == "drinks\ntea\nand more"

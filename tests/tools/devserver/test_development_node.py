@@ -11,6 +11,7 @@ from cluster.tools.devserver import development_node
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.workers import DevelopmentWorkers
 from tests.tools.devserver.projects import HEAD, add, document, save
+from tests.tools.devserver.serving import serving
 
 
 @pytest.mark.slow
@@ -178,3 +179,11 @@ def test_worker_functions_are_loaded_once_a_file_has_any(tmp_path: Path) -> None
     (tmp_path / "echoes.py").write_text(source)
     workers.look_at_files()
     assert [report.rpartition(".")[2] for report in reports] == ["echo answers str for echo@acme"]
+
+
+async def test_a_malformed_request_to_start_over_keeps_the_documents(tmp_path: Path) -> None:
+    save(tmp_path / "game.py", "Lobby")
+    async with serving(tmp_path / "game.py") as page:
+        add(page.node, "lobby")
+        assert (await page.post("/api/restart", b"not JSON")).status == 400
+        assert add(page.node, "lobby") == 2

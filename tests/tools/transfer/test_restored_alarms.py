@@ -331,10 +331,12 @@ async def test_a_state_of_earlier_code_is_restored_under_the_current_names_of_it
     snapshot = await timer.snapshot()
     renamed = TIMER.replace("rung", "heard").replace("field.public()", 'field.public(was="rung")')
     timer.deploy(renamed.replace('"create"', '"create", version=2'))
+    renamed = TIMER.replace("rung", "noted").replace("field.public()", 'field.public(was="heard")')
+    timer.deploy(renamed.replace('"create"', '"create", version=3'))
     await timer.send("nap", word="damage", ms=0)
     timer.wait(1)
     await timer.put_back(A, snapshot)
-    assert await timer.view() == {"heard": ["kept"]}
+    assert await timer.view() == {"noted": ["kept"]}
 
 
 async def test_a_document_with_withdrawn_code_is_restored_in_the_code_that_it_returns_to(timer):
