@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from cluster.cli.project.dev import _serve
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.server import DevelopmentServer
-from tests.tools.devserver.test_host_names import CLICKS
+from tests.tools.devserver.login_pages import CLICKS
 
 
 async def test_the_url_with_a_host_name_comes_last_and_in_other_words(monkeypatch, capsys):

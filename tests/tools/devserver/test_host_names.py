@@ -1,10 +1,7 @@
 """Tests that `moot dev` serves a public page at a host name, where the development page and its API do not exist."""
 
-from pathlib import Path
-
+from tests.tools.devserver.login_pages import CLICKS
 from tests.tools.devserver.serving import serving
-
-CLICKS = Path(__file__).with_name("clicks")
 
 
 async def test_absolute_paths_lead_to_the_files_of_the_author():
