@@ -55,3 +55,21 @@ async def test_a_switch_to_fetched_keys_reports_that_the_given_ones_are_removed(
     node = Node()
     await add(node)
     assert (await add(node, keys=b""))["removed"] == [{"name": "keys", "value": ""}]
+
+
+async def test_a_node_that_has_missed_a_change_still_reports_what_a_repetition_removes():
+    class LaggingNode(Node):
+        current = None
+
+        async def catch_up(self):
+            self.current = self.cluster.instance.metadata
+
+        async def wait_for_version(self, version):
+            await self.catch_up()
+
+    node = LaggingNode()
+    await node.catch_up()
+    stale = node.current
+    await add(node, spaces=["chat"])
+    node.current = stale
+    assert (await add(node))["removed"] == [{"name": "spaces", "value": "chat"}]

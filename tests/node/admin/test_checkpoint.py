@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import cast
 
@@ -36,3 +38,23 @@ async def test_records_are_durable_although_the_storage_engine_stalled() -> None
     assert (await checkpoint(context, {"shard_id": None}))["records"] >= 1
     assert cache.read_checkpoint(DocumentId("tally", "a")) == record
     assert node.unsynced_batches == 0
+
+
+async def test_the_node_takes_a_turn_after_each_slice(monkeypatch) -> None:
+    loop = SimpleNamespace(turns=0, run_long=lambda work: work())
+
+    def turn() -> None:
+        loop.turns += 1
+
+    def save_in_slices(shard: None) -> Iterator[int]:
+        for number in range(3):
+            assert loop.turns == number
+            yield 2
+
+    async def make_durable(context: AdminContext) -> None:
+        pass
+
+    loop.wake = lambda: asyncio.get_running_loop().call_soon(turn)
+    core = SimpleNamespace(replica_set=SimpleNamespace(save_in_slices=save_in_slices))
+    monkeypatch.setattr("cluster.node.admin.spaces.documents.make_durable", make_durable)
+    assert await checkpoint(cast(AdminContext, SimpleNamespace(core=core, loop=loop)), {"shard_id": None}) == {"records": 6}

@@ -1,5 +1,6 @@
 """Tests that a local export visits every replica of a node, and reports those that it cannot vouch for."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -58,3 +59,11 @@ async def test_a_stale_or_unreadable_replica_is_reported_and_a_diverged_one_is_e
 async def test_a_malformed_token_is_rejected(token):
     with pytest.raises(InvalidRequest, match="invalid page token"):
         await read({1: replica("a")}, token)
+
+
+async def test_a_replica_that_applies_its_log_in_time_is_not_reported(monkeypatch):
+    monkeypatch.setattr("cluster.node.admin.context.POLL_MS", 0.001)
+    monkeypatch.setattr(local_pages, "APPLY_WAIT_S", None)
+    late = replica("a", unapplied=1)
+    asyncio.get_running_loop().call_soon(setattr, late, "applied", 6)
+    assert await export({1: late}) == ["a"]

@@ -20,7 +20,6 @@ from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
-from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.proposals.asks import Progress, StalledAsk
 from cluster.shard.scheduling.scheduler import Scheduler
 
@@ -28,7 +27,7 @@ GRANTS = (Grant("olga@staff", Role.OPERATOR), Grant("oscar@staff", Role.OBSERVER
 SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
 
 
-def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1) -> dict[str, Any]:
+def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1, loading: int = 0) -> dict[str, Any]:
     now_s = 0.0
     work, times = RecentWork(lambda: now_s), LatencyHistogram()
     for principal, took_s in (("ann@acme", 1.0), ("eve@acme", 3.0)):
@@ -50,9 +49,10 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     scheduler = Scheduler()
     for key in ("once", "hot", "hot", "hot"):
         scheduler.backoffs.record_exhaustion(("burn", key), "eve@acme", "ring", 0.0, 100.0)
+    budget = SimpleNamespace(loads=[SimpleNamespace(id=DocumentId("burn", f"cold{number}")) for number in range(loading)])
     core = SimpleNamespace(
         context=SimpleNamespace(
-            work=work, scheduler=scheduler, cache_budget=CacheBudget(0), chains=SimpleNamespace(looping=lambda: looping)
+            work=work, scheduler=scheduler, cache_budget=budget, chains=SimpleNamespace(looping=lambda: looping)
         ),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         routing=SimpleNamespace(shard_of=lambda space, key: 2),
@@ -120,3 +120,11 @@ def test_other_callers_see_only_durations(caller: str) -> None:
         "backing_off": [{"space": "burn", "document": "", "cause": "", "failures": 3, "delay_ms": 200}],
         "failures": [{"space": "burn", "count": 1, "handler": "", "replaced_ago_ms": None}],
     }
+
+
+def test_documents_that_are_loading_now_come_before_those_that_were_paused_earlier() -> None:
+    paused = asked(Access(), "", loading=1)["paused"]
+    assert [(each["document"], each["pauses"], each["now"]) for each in paused] == [
+        ("burn/cold0", 0, True),
+        ("burn/hot", 1, False),
+    ]

@@ -12,7 +12,7 @@ from cluster.node.core.peers.liveness import NEVER, GroupLiveness, Heartbeat, He
 from cluster.node.core.peers.receipts import NO_COUNTS, Count, Receipt
 from cluster.node.core.peers.redials import BACKOFF_TIMEOUTS_MAX
 from cluster.node.core.routers import AttachedRouter
-from tests.node.core.lone_node import LoneNode, summarize
+from tests.node.core.lone_node import LoneNode, count_entries, summarize
 from tests.node.core.snapshot.stubs import make_replica
 
 ROUND_MS = 250
@@ -233,7 +233,7 @@ def test_a_blocked_link_is_listed_only_while_its_peer_runs_and_is_forgotten_long
     link.run(ROUND_MS)
     assert link.node.core.liveness.blocked == {"n1"}
     link.run(ROUND_MS)
-    assert (link.node.core.liveness.blocked, link.probes) == (set(), [])
+    assert (link.node.core.liveness.blocked, link.probes, count_entries(link.paths)) == (set(), [], 0)
 
     link.connect()
     link.node.hear("n1", receipt=Receipt(NO_COUNTS, None))
@@ -270,5 +270,17 @@ def test_a_blocked_router_is_kept_for_the_longest_pause_between_redials():
     assert link.paths.list_blocked() == [("n0", ROUTER)]
     assert link.run_until(lambda: link.probes) == BACKOFF_TIMEOUTS_MAX * TIMEOUT_MS
 
+    entries = count_entries(link.paths)
     link.disconnect()
-    assert link.node.core.liveness.blocked == set()
+    assert (link.node.core.liveness.blocked, count_entries(link.paths)) == (set(), entries - 2), "its link and its repair"
+
+
+@each_peer
+def test_the_background_tasks_learn_at_once_that_a_link_is_no_longer_blocked(peer):
+    link = Link(peer)
+    link.verdict = True
+    link.run(2 * ROUND_MS)
+    link.node.core.tasks.poll()
+    assert not link.node.context.schedule.tasks_due
+    link.node.hear(peer, receipt=Receipt(NO_COUNTS, False))
+    assert link.node.context.schedule.tasks_due

@@ -79,6 +79,8 @@ async def test_only_nodes_that_are_active_and_alive_count():
     assert node.factor == 3
 
 
-@pytest.mark.parametrize(("hosts", "dead", "awaits"), [("aaa", [], False), ("aaab", [], False), ("aaab", ["n4"], True)])
+@pytest.mark.parametrize(
+    ("hosts", "dead", "awaits"), [("aaa", [], False), ("aaab", [], False), ("aaab", ["n4"], True), ("aabc", ["n4"], False)]
+)
 def test_only_a_cluster_that_is_reduced_to_one_host_awaits_another(hosts, dead, awaits):
     assert is_awaiting_hosts(Node(hosts, 3, dead).context) == awaits

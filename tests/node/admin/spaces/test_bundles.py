@@ -34,6 +34,7 @@ async def test_deployed_code_is_unavailable_only_until_the_node_has_fetched_it()
 
     with pytest.raises(Unavailable, match="not on this node yet"):
         await get_bundle(context_of(world, node), {"code_hash": CODE})
+    assert CODE in node.core.programs.missing, "the fetch does not wait for the prefetch"
     world.run_until(lambda: node.core.code.bundles.get(CODE) is not None)
     assert await get_bundle(context_of(world, node), {"code_hash": CODE}) == {"bundle": BUNDLE}
 

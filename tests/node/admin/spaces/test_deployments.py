@@ -5,10 +5,14 @@ from dataclasses import replace
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.edition_rules import POLICY_RESOLUTION
+from cluster.documents.edition_rules import CHUNKED_BUNDLES, POLICY_RESOLUTION
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
+from cluster.node.admin.spaces import deployments
+from cluster.shard.storage.engine import Batch, Family
 from tests.node.admin.simulated_service import OPERATOR, Admin
+from tests.node.core.roles import help_desk
 
 NOTE = """
 from datetime import timedelta
@@ -156,11 +160,12 @@ async def test_a_rollback_that_loses_nothing_is_not_held_back_and_its_code_can_b
     assert (await deploy(admin, SECOND))["changed"]
 
 
-@pytest.mark.parametrize(("created", "versions"), [("tally", [2]), ("note", [1, 2])])
+@pytest.mark.parametrize(("created", "versions"), [([], [2]), (["tally"], [2]), (["note"], [1, 2])])
 async def test_other_code_replaces_an_example_only_if_that_has_no_documents(created, versions):
     admin = Admin()
     await admin.call("DeploySpace", space="note", bundle=as_example(NOTE))
-    admin.client.result(Kind.CREATE, "a", space=created)
+    for space in created:
+        admin.client.result(Kind.CREATE, "a", space=space)
     await deploy(admin, SECOND)
     assert await list_versions(admin) == versions
 
@@ -181,3 +186,29 @@ async def test_an_exposure_is_listed_for_as_long_as_a_document_may_run_its_code(
     for code, percent, exposures in [(exposed, 100, [exposure]), (fixed, 50, [exposure]), (fixed, 100, [])]:
         await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent})
         assert (await admin.call("ListSpaces", with_exposures=True))["exposures"] == exposures
+
+
+async def test_exposures_are_listed_although_this_node_lacks_some_code():
+    admin = Admin()
+    batch = Batch()
+    batch.delete(Family.BUNDLES, admin.core.metadata.space("tally").code_hash)
+    admin.node.engine.write(batch)
+    assert (await admin.call("ListSpaces", with_exposures=True))["exposures"] == []
+
+
+async def test_a_policy_that_is_not_shared_with_the_space_is_reported():
+    code = help_desk.code_of("Ticket", help_desk.SOURCE.replace('shared_with="tickets"', 'shared_with="invoices"', 1))
+    (warning,) = (await Admin().call("DeploySpace", space="tickets", bundle=code, check_only=True))["warnings"]
+    assert "is shared only with invoices, so it admits nobody in tickets" in warning
+
+
+@pytest.mark.parametrize(
+    ("format", "channels"), [(CHUNKED_BUNDLES - 1, ["deploy"]), (CHUNKED_BUNDLES, ["part", "deploy_parts"])]
+)
+async def test_a_large_bundle_is_logged_in_chunks_unless_the_first_release_must_read_it(format, channels, monkeypatch):
+    monkeypatch.setattr(deployments, "WHOLE_BYTES_MAX", 1)
+    monkeypatch.setattr(deployments, "KNOWN_WAIT_MS", 0)  # simulated time stands still during that wait
+    admin = Admin()
+    await admin.call("DeploySpace", space="note", bundle=replace(bundle.from_source(NOTE), format=format).encode())
+    history = await admin.call("ReadHistory", document={"space": SYSTEM_SPACE, "key": SYSTEM_KEY})
+    assert [each["channel"] for each in history["commands"][-len(channels) :]] == channels

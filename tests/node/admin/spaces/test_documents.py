@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import CodeMissing, InvalidPatch, InvalidRequest, TooLarge
+from cluster.errors import CodeMissing, InvalidPatch, InvalidRequest, TooLarge, UnknownDocument
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.ids import ShardId
+from cluster.ids import DocumentId, ShardId
 from cluster.node.admin.context import AdminContext, EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.shard.model.entries import decode_row
@@ -158,3 +158,23 @@ async def test_an_erasure_reports_whether_the_key_goes_and_whether_claims_may_st
     context = Mock(core=core, ask=ask, archive_days=None, code=Mock(run_long=lambda work: asyncio.sleep(0, work())))
     erased = await documents.erase_document(context, {"document": DOCUMENT, "history": history, "reason": ""}, "root@acme")
     assert ("key_clear_ms" in erased, erased["keeps_claims"]) == (purges, keeps_claims)
+
+
+async def test_a_document_that_was_never_created_has_no_history() -> None:
+    with pytest.raises(UnknownDocument):
+        await Admin().call("ReadHistory", document=DOCUMENT)
+
+
+@pytest.mark.parametrize("method", ["ReadHistory", "InspectDocument"])
+async def test_a_document_is_read_only_after_its_paused_command_has_finished(method: str, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.node.admin.context.POLL_MS", 0.001)
+    admin = Admin()
+    admin.client.create("a")
+    busy = {DocumentId("tally", "a"): Mock()}
+    admin.core.replicas[ShardId(1)].cache.busy = busy
+    reading = asyncio.create_task(admin.call(method, document=DOCUMENT))
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert not reading.done()
+    busy.clear()
+    assert (await reading)["position"] == {"epoch": 1, "index": 1}

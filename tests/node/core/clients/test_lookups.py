@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.documents.declaration.routes import RESERVED, UPLOAD
+from cluster.documents.declaration.routes import RESERVED, UPLOAD, WEBHOOK
 from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.foundation.session.operations import Consistency, Kind
@@ -79,3 +79,11 @@ def test_a_follower_serves_a_relaxed_read_only_if_it_is_a_healthy_member_that_ha
     replica.raft.configuration = Mock(voters=(), outgoing=())
     node.submit(node.streams.open(), node.build(1, Kind.READ, consistency=consistency))
     assert (replica.submit.called, len(node.take_forwarded())) == (local, not local)
+
+
+@pytest.mark.parametrize(("withdrawn", "keeps"), [((False, False), True), ((False, True), False)])
+def test_code_that_predates_webhooks_keeps_their_paths_unless_documents_may_run_withdrawn_code(withdrawn, keeps):
+    old = Bundle("a", (("a.py", b""),), RESERVED[WEBHOOK].since - 1).encode()
+    space = Mock(code_for=str, all_deployments=[Mock(withdrawn=each) for each in withdrawn])
+    paths = reserved_paths.ReservedPaths(Mock(find_space=lambda name: space), lambda code_hash: old)
+    assert paths.code_keeps("space", "a", WEBHOOK) == keeps

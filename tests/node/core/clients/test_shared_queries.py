@@ -675,3 +675,40 @@ def test_a_large_group_that_joins_during_a_pause_waits_for_the_next_update(monke
     for duration_ms, updates in [(1, []), (PACE_MS, [("view", 23)])]:
         node.settle(duration_ms)
         assert [viewer.read() for viewer in group] == [updates] * 2
+
+
+def test_a_query_that_joins_those_admitted_by_other_code_is_retried_even_after_a_rollback():
+    node = Gateway()
+    first = node.core.metadata.space(SPACE)
+    for _ in range(2):
+        Viewer(node, Kind.QUERY)
+        node.wait()
+    node.redeploy()
+    joined = Viewer(node, Kind.QUERY)
+    node.wait()
+    node.revise(spaces=(first,))
+    node.settle()
+
+    joined.read()
+    assert joined.replies == [(1, "UNAVAILABLE")]
+
+
+def test_equivalent_pages_share_a_query_whose_arguments_survive_a_deployment():
+    node = Gateway()
+    for page in (b'{"limit":5,"reverse":true}', b'{ "reverse": true, "limit": 5 }'):
+        operation = Operation(1, Kind.WATCH, SPACE, "", ANN, "Sum.all")
+        operation.page = page
+        node.submit(node.streams.open(), operation)
+        node.settle()
+    assert len(node.live) == 1
+
+    node.redeploy(personal=True)
+    node.asked.clear()
+    node.live.tick(node.now_ms)
+    node.settle()
+    assert {msgspec.json.decode(each.page)["limit"] for each in node.asked} == {5}
+
+
+def test_a_large_page_is_merged_at_once(monkeypatch):
+    monkeypatch.setattr(aggregates, "MERGED_BYTES", 1)
+    assert aggregates.pieces_of(Sum(), b"123") == [b"123"]

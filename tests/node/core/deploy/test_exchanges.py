@@ -12,6 +12,7 @@ from cluster.node.core.bulk_links import SLOW_BYTES_PER_MS
 from cluster.node.core.deploy import bundles, compilations, forgotten_code, metadata
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import HeartbeatReply
+from cluster.shard.map.map import bootstrap
 from cluster.shard.map.nodes import NODES_MAX, MembershipState, RegisteredNode
 from cluster.shard.map.recoveries import RecoveredShard, Recovery
 from cluster.shard.messages.ready import (
@@ -361,3 +362,12 @@ def test_a_bundle_is_no_longer_awaited_once_the_response_has_come_or_is_lost(end
     else:
         node.core.code.bundles.responses_lost("n1")
     assert ask_distant_peer(node, bundles.ASK_EVERY_MS)
+
+
+def test_a_node_routes_by_the_shard_map_in_new_metadata_only_if_that_map_is_newer():
+    node = LoneNode()
+    first = node.core.routing.map.state
+    for offset, shards, adopted in [(2, 3, 3), (2, 4, 3), (1, 4, 3)]:
+        state = bootstrap(PEERS, shards, 3).state
+        node.revise(shard_map=msgspec.structs.replace(state, version=first.version + offset))
+        assert len(node.core.routing.map.shards) == 1 + adopted

@@ -16,6 +16,7 @@ from cluster.node.core.divergence.new_epoch import EpochPlan
 from cluster.node.core.divergence.reports import REPORTS_KEPT
 from cluster.raft.events import Transfer
 from cluster.shard import divergence
+from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import (
     AppliedItem,
     CompareReply,
@@ -197,6 +198,21 @@ def test_a_state_that_was_copied_after_the_divergence_has_no_vote(leader, copied
     leader.testify(2, b"A", copied=copied)
     leader.testify(3, b"B")
     assert (leader.report.remedy, leader.events) == (remedy, ["frozen"] * (remedy is Resolution.FROZEN))
+
+
+def test_the_leaders_own_state_has_no_vote_if_it_was_copied_after_the_divergence(leader):
+    leader.replica.stored.copied_through = 40
+    leader.suspect()
+    leader.testify(2, b"A")
+    leader.testify(3, b"B")
+    assert leader.report.remedy is Resolution.FROZEN
+
+
+def test_a_replica_that_no_report_outvotes_is_no_longer_diverged(leader):
+    leader.replica.health.diverged = True
+    leader.replica.note_health = leader.events.append
+    leader.reports.look_at_health(leader.replica)
+    assert leader.events == [HealthEvent.DIVERGENCE_HEALED]
 
 
 def test_a_deciding_voter_is_awaited_for_a_limited_time(leader):

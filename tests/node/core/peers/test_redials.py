@@ -42,3 +42,9 @@ def test_the_answer_to_a_probe_is_void_once_the_connections_have_worked_again():
     interrupted = (lambda now_ms: now_ms != 200, lambda _: True)
     assert times_of(Remedy.PROBE, *interrupted)[:2] == [0, 300]
     assert times_of(Remedy.REDIAL, *interrupted)[0] == 700
+
+
+def test_a_node_that_was_paused_since_its_last_redial_probes_again_first():
+    redials = Redials(TIMEOUT_MS)
+    remedies = [redials.step(failing=True, answered=True, round_trip_ms=0, now_ms=now_ms) for now_ms in (0, 1, 500, 60_000)]
+    assert remedies == [Remedy.PROBE, Remedy.WAIT, Remedy.REDIAL, Remedy.PROBE]

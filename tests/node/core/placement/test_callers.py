@@ -146,8 +146,40 @@ def test_a_leader_change_discards_the_calls_and_the_pending_report_of_a_shard():
     assert last not in leader.window("a" * CALLS_MIN, range(1, last + 1))
     leader.sampler.forget(last)
     assert leader.window("") == []
-    leader.window("c" * CALLS_MIN, [last])
-    assert leader.sampler.callers(last) == (("c", CALLS_MIN),)
+    assert leader.window("c", [last]) == []
+
+
+def test_a_change_that_is_undone_before_it_is_reported_is_dropped(monkeypatch):
+    leader = Leader()
+    for _ in range(2):
+        leader.window("a" * 50)
+    with monkeypatch.context() as patch:
+        patch.setattr("cluster.node.core.placement.callers.REPORTED_MAX", 0)
+        for gateway in "caa":
+            leader.window(gateway * 50)
+    assert (leader.window(""), leader.sampler.callers(1)) == ([], (("a", 100),))
+
+
+def test_a_new_distance_is_reported_at_once_and_a_new_leader_starts_without_callers():
+    node = Node()
+    node.lead(1)
+    for _ in range(CALLS_MIN):
+        node.calls.count(1, "b", SEND)
+
+    def report(second):
+        node.agent.tick(1_000.0 * second)
+        sent = [item for _, item in node.take_sent() if isinstance(item, ReportItem)]
+        for item in sent:
+            node.agent.reporter.on_confirmed("e", item.version)
+        return sent
+
+    assert [state.callers for state in report(0)[0].led] == [(("b", CALLS_MIN),)]
+    node.round_trips_ms["b"] = 30.0
+    sent = [report(second) for second in range(1, AGREEING + 1)]
+    assert dict(sent[-1][0].round_trips)["b"] == 30
+
+    node.lead(1).raft.term = 2
+    assert [state.callers for state in report(AGREEING + 1)[0].led] == [()]
 
 
 def test_a_quiet_shard_gathers_enough_calls():

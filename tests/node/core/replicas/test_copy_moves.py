@@ -68,6 +68,7 @@ def test_a_retired_copy_moves_aside_and_back_unchanged(restarts, uncovered):
 
     replica_set.registry.save(replace(replica_set.registry.records[SHARD], highest=20, term=30))
     replica_set.relocator.put_back(ASIDE)
+    assert replica_set.relocator.busy, "the move must not wait for a heartbeat round"
     world.run_until(lambda: read_stored(node), 100)
     replica_set = restart(node) if restarts else replica_set
     replica_set.relocator.cancel(SHARD)

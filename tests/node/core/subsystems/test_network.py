@@ -338,6 +338,7 @@ def test_a_download_is_retried_at_once_when_its_source_disconnects():
     node.core.files.need("0" * 64, 5)
     fetcher.tick(node.now_ms)
     ((source, _),) = node.take_sent(PartRequest)
+    node.now_ms += 10
     node.network.on_disconnected(source, False, node.now_ms)
     assert fetcher.deadline_ms <= node.now_ms
 
