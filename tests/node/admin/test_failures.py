@@ -135,3 +135,12 @@ async def test_failures_are_available_as_soon_as_the_upgrade_is_finished_at_any_
     admin.miss(REQUIRE_CHANNEL, protocol=8)
     with pytest.raises(UnknownSpace):
         await admin.call("ListFailures", space="other")
+
+
+async def test_a_leader_lets_other_work_run_between_the_documents_that_it_lists():
+    admin = Admin()
+    admin.client.create("a")
+    ran = []
+    asyncio.get_running_loop().call_soon(ran.append, "other work")
+    await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally", "a"))
+    assert ran == ["other work"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -85,3 +86,11 @@ async def test_missing_code_is_not_reported_as_a_value(monkeypatch):
     monkeypatch.setattr(ProgramCache, "get", missing)
     with pytest.raises(CodeMissing):
         await context.find_held()
+
+
+async def test_a_search_lets_other_work_run_between_its_slices():
+    context = Context()
+    slices_before = []
+    asyncio.get_running_loop().call_soon(lambda: slices_before.append(context.slices))
+    await searches.find_pending(context, "clock", frozenset({"unused"}))
+    assert slices_before == [1]

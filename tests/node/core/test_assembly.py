@@ -1,5 +1,8 @@
 """Tests for the rules that hold only because a node core's components are connected when it is opened."""
 
+import math
+
+import msgspec
 from msgspec.structs import replace
 
 from cluster.foundation.session.operations import Kind
@@ -8,6 +11,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.map.recoveries import IDS_SKIPPED
 from cluster.shard.messages.files import FilesReply
+from cluster.shard.system.program import SYSTEM_CODE
 from tests.node.core.lone_node import LoneNode
 from tests.node.core.world import tallies
 
@@ -66,3 +70,22 @@ def test_leadership_leaves_a_replica_that_builds_an_index_and_does_not_return(mo
     leader.core.replica_set.changes.transfer(1, builder.name, world.now_ms, is_urgent=True)
     world.run(20)
     assert world.leader("a") is leader
+
+
+def test_a_node_without_a_replica_of_the_system_shard_can_validate_a_split():
+    system = LoneNode().core.programs.get(SYSTEM_CODE)
+    assert msgspec.json.decode(system.check("split", b'{"shard":1,"at":100}'))["at"] == 100
+
+
+def test_a_planned_split_is_adopted_from_new_metadata_and_again_after_a_restart():
+    _, client = tallies(**ALONE)
+    assert client.decide("split", shard=1, at=100).failure is None
+    planned = client.node.core.metadata.current.shard_map
+    assert planned.splits
+
+    node = LoneNode("n1", nodes=1, shards=1)
+    assert node.core.replica_set.splits.deadline_ms == math.inf
+    node.revise(shard_map=planned)
+    node.engine.write(node.core.flush(node.now_ms).batch)
+    restarted = LoneNode("n1", nodes=1, shards=1, engine=node.engine)
+    assert [each.core.replica_set.splits.deadline_ms for each in (node, restarted)] == [0, 0]

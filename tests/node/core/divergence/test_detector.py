@@ -481,3 +481,8 @@ def test_a_follower_gives_evidence_only_after_the_documents_run(leader, monkeypa
 
     leader.replica.cache.busy = {}
     assert leader.run(0, str) == ["evidence"]
+
+
+def test_a_follower_compares_a_document_only_after_its_run(leader):
+    leader.replica.cache.busy = {NAME: Stub(lacked=51)}
+    assert leader.receive(CompareRequest(1, 2, 1, 1, 50, [Stub(space=NAME[0], key=NAME[1])]), CompareReply) == []

@@ -298,3 +298,13 @@ def test_a_merge_keeps_no_checkpoint_that_may_be_wrong(fault):
     replica.health.damaged = fault == "damaged"
     assert merging.merge_newer(replica, PartialSnapshot(1, 0, 0, b""), chunk, None) == (own if fault == "none" else chunk, b"")
     assert bool(replica.unreadable) == (fault == "unreadable")
+
+
+def test_a_sender_that_has_left_the_shard_is_awaited_without_spinning():
+    node = Receiver()
+    node.offer()
+    del node.follower.places[2]
+    now_ms = node.transfers.deadline_ms(0)
+    node.transfers.tick(now_ms, node.turn, work_for)
+    assert take_sent(node.turn) == []
+    assert now_ms < node.transfers.deadline_ms(now_ms) < math.inf
