@@ -10,6 +10,8 @@ from datetime import timedelta
 import pytest
 
 from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.replay.dropped_values import regained
+from cluster.shard.model.code.rollbacks import RollbackEffects
 from tests.seeds import share
 from tests.simulate.conftest import Define
 
@@ -71,15 +73,57 @@ def test_a_rollback_that_needs_no_renames_logs_the_command_of_earlier_releases(d
     assert [list(json.loads(row["payload"])) for row in upgrades] == [["before", "deployment"]] * 2
 
 
-def test_documents_keep_a_renamed_field_whose_type_cannot_go_back(define: Define) -> None:
+def test_a_renamed_field_whose_type_cannot_go_back_is_reset_and_can_be_recovered(define: Define) -> None:
+    board = define(flat(1, "a", "c")).Board.simulate()
+    wider = define(flat(2, "b<a", "d<c").replace("b: str", "b: str | None")).Board
+    board.deploy(wider)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    assert board.rollback() == RollbackEffects(True, ("b",), ("a",))
+    assert ann.view() == {"a": "", "c": "d"}
+
+    board.deploy(wider)
+    assert ann.view() == {"b": "", "d": "d"}
+    live = board.node.document(board.document)
+    recovered = regained(board.history(), live.program, live.instance.dump(), {})
+    assert recovered.patch == [{"op": "replace", "path": "/b", "value": "b"}]
+    assert board.replay().equal
+
+
+def test_a_renamed_table_keeps_its_rows_if_one_of_their_fields_cannot_go_back(define: Define) -> None:
+    source = f"""{HEAD}
+class Row(Record):
+    key: str = field.public("")
+    a: str = field.public("")
+
+class Board(Document, version=1):
+    gate = anyone
+    rows: Table[Row] = field.public(key="key")
+
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        self.rows.put(Row("k", "x"))
+"""
+    renamed = source.replace("version=1", "version=2").replace("rows", "lines").replace('key="key"', 'key="title", was="rows"')
+    renamed = renamed.replace('key: str = field.public("")', 'title: str = field.public("", was="key")')
+    renamed = renamed.replace('a: str = field.public("")', 'b: str | None = field.public(None, was="a")')
+    board = define(source).Board.simulate()
+    board.deploy(define(renamed).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    assert board.rollback() == RollbackEffects(True, ("Row.b",), ("Row.a",))
+    assert ann.view() == {"rows": {"k": {"key": "k", "a": ""}}}
+
+
+def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> None:
     board = define(flat(1, "a")).Board.simulate()
     with pytest.raises(InvalidRequest, match="no earlier deployment"):
         board.rollback()
-    board.deploy(define(flat(2, "b<a", kind="str | None", default="None")).Board)
+    board.deploy(define(flat(2, "a", kind="str | None", default="None")).Board)
     ann = board.visitor("ann@acme")
     ann.fill()
     assert not board.rollback().returns
-    assert ann.view() == {"b": "b"}
+    assert ann.view() == {"a": "a"}
     with pytest.raises(InvalidBundle, match="write version=3"):
         board.deploy(define(flat(2, "a", "x")).Board)
     with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):

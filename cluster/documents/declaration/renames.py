@@ -9,15 +9,15 @@ Invariant: no two fields take their value from the same old field.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import reduce
 from typing import NamedTuple
 
-from cluster.documents.declaration.compatibility import field_source
+from cluster.documents.declaration.compatibility import field_source, plan_migration
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.runtime import Renames
 from cluster.documents.state import StateType
-from cluster.documents.state.conversion import DOCUMENT, owner_of, source_of, value_types
+from cluster.documents.state.conversion import DOCUMENT, Conversions, Unconvertible, owner_of, source_of, value_types
 from cluster.documents.state.types import MembersType
 
 _Owner = tuple[str, str]
@@ -31,12 +31,14 @@ class _Class(NamedTuple):
     """The document or one of its records, in two versions.
 
     declared: the source of each new field according to the new version's `was` options.
+    required: the new fields that have no default.
     """
 
     owner: _Owner
     old: dict[str, StateType]
     new: dict[str, StateType]
     declared: dict[str, str]
+    required: Set[str]
 
 
 def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -> Renames:
@@ -58,6 +60,62 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
         if differing := _corrections(each, names, advances=len(forward) > 1):
             found[owner_of(*each.owner)] = differing
     return found
+
+
+def feasible_renames(old: Declaration, new: Declaration, renames: Renames) -> Renames:
+    """Return `renames` without those that keep a state from going back to `new`, which has no hook for it.
+
+    If the state can go back without any renames, it can go back with the result. If nothing helps, the result is `renames`.
+    """
+    if not renames or not plan_migration(old, new, renames=renames).changes:
+        return renames
+    for candidate in (_convertible(old, new, renames), {}):
+        if not plan_migration(old, new, renames=candidate).changes:
+            return candidate
+    return renames
+
+
+def _convertible(old: Declaration, new: Declaration, renames: Renames) -> Renames:
+    """Return the renames of the fields whose values fit their new types."""
+    step = {_owner(key): dict(names) for key, names in renames.items()}
+    classes = {owner_of(*each.owner): each for each in _classes(old, new, step)}
+    lost = {(key, name) for key in renames.keys() & classes.keys() for name, source in renames[key].items() if source}
+
+    # A container may fit only once the renames of its records are settled, so each round can admit more.
+    while True:
+        kept = {key: _without(classes[key], names, lost) for key, names in renames.items() if key in classes}
+        fitting = {(key, name) for key, name in lost if _fits(classes[key], name, renames[key][name], kept)}
+        if not fitting:
+            return {key: names for key, names in kept.items() if names}
+        lost -= fitting
+
+
+def _owner(key: str) -> _Owner:
+    """The inverse of `owner_of`."""
+    old, _, new = key.partition(">")
+    return old, new
+
+
+def _fits(each: _Class, name: str, source: str, renames: Renames) -> bool:
+    """Whether the values of the old field `source` convert to the type of the new field `name`."""
+    try:
+        Conversions({}, renames).find(each.old[source], each.new[name])
+    except Unconvertible:
+        return False
+    return True
+
+
+def _without(each: _Class, names: Mapping[str, str], lost: Set[tuple[str, str]]) -> _Names:
+    """Return the renames of a class, in which the `lost` fields start from their defaults.
+
+    A field without a default keeps its declared source instead, so the field that would take that source is lost in turn.
+    """
+    key = owner_of(*each.owner)
+    kept = {name: "" if (key, name) in lost else source for name, source in names.items()}
+    while unset := [name for name, source in kept.items() if not source and name in each.required]:
+        needed = {each.declared[name] for name in unset}
+        kept = {name: "" if source in needed else source for name, source in kept.items() if name not in unset}
+    return {name: source for name, source in kept.items() if source or each.declared[name] in each.old}
 
 
 def _corrections(each: _Class, names: _Names, *, advances: bool) -> _Names:
@@ -121,6 +179,7 @@ def _classes(old: Declaration, new: Declaration, step: _Step) -> Iterator[_Class
         {name: spec.type for name, spec in old.fields.items()},
         {name: spec.type for name, spec in new.fields.items()},
         {name: field_source(old, new, name) for name in new.fields},
+        {name for name, spec in new.fields.items() if not spec.has_default},
     )
     yield document
 
@@ -134,7 +193,9 @@ def _classes(old: Declaration, new: Declaration, step: _Step) -> Iterator[_Class
 
         if isinstance(before, MembersType) and isinstance(after, MembersType):
             declared = {name: source_of(before, after, name) for name in after.fields}
-            record = _Class((before.name, after.name), before.fields, after.fields, declared)
+            record = _Class(
+                (before.name, after.name), before.fields, after.fields, declared, after.fields.keys() - after.defaults
+            )
             yield record
             pending += _carried(record, step)
         else:

@@ -77,10 +77,13 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
         reverting = [code for code in _withdrawn_codes(space) if reverts(code, logged_for)]
     upgrades = [*((code, target) for code in reverting), *_skipped_upgrades(space)]
 
-    missed = []
-    if not undoes_renames:
-        missed = [each for code in reverting for each in moved_fields(renames_of(code, target))]
-    renamed = _distinct(old for _, old in missed if old)
+    def not_undone(code: bytes, renames: Renames) -> list[tuple[str, str]]:
+        undone = moved_fields(logged_for(code, target))
+        return [each for each in moved_fields(renames) if each not in undone]
+
+    missed = [each for code in reverting for each in not_undone(code, route_between(codes, code, target).all_renames(program))]
+    renamed = [old for _, old in missed if old]
+    avoidable = _distinct(old for code in reverting for _, old in not_undone(code, renames_of(code, target)) if old)
 
     dropped: list[str] = []
     warnings = policies_withdrawn(program(space.code_hash), program(target))
@@ -93,8 +96,8 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     advice = ""
     if not returns and reverts(space.code_hash, renames_of):
         advice = _REVERTS
-    elif renamed:
-        advice = _KEEPS.format(", ".join(renamed))
+    elif avoidable:
+        advice = _KEEPS.format(", ".join(avoidable))
     return RollbackEffects(returns, _distinct([*dropped, *renamed]), _distinct(reset), _distinct(warnings), advice)
 
 

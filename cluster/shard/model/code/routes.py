@@ -9,7 +9,7 @@ import itertools
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from cluster.documents.declaration.renames import renames_along
+from cluster.documents.declaration.renames import feasible_renames, renames_along
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program, Renames
 from cluster.shard.model.code.deployments import Deployment, Space
@@ -34,7 +34,21 @@ class Route(NamedTuple):
     forward: tuple[bytes, ...]
 
     def renames(self, program: Callable[[bytes], Program]) -> Renames:
-        """Return the renames for a state that takes this route. `program` looks up code by hash."""
+        """Return the renames for a state that takes this route. `program` looks up code by hash.
+
+        A rename never keeps a state from going back: if it cannot be undone, its field is lost.
+        """
+        renames = self.all_renames(program)
+        if not renames or len(self.back) == 1:
+            return renames
+        before = program(self.back[0])
+        after = program(self.forward[-1])
+        assert isinstance(before, DocumentProgram), "only user documents have renames"
+        assert isinstance(after, DocumentProgram), "only user documents have renames"
+        return feasible_renames(before.declaration, after.declaration, renames)
+
+    def all_renames(self, program: Callable[[bytes], Program]) -> Renames:
+        """Like `renames`, but including those that cannot be undone."""
         if len(self.back) == 1 and len(self.forward) <= 2:
             return {}  # the new code declares the renames of an ordinary upgrade
         programs = {code: program(code) for code in (*self.back, *self.forward)}

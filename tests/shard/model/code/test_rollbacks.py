@@ -17,13 +17,22 @@ FIELDS = {
     "swapped": ["a: int = field.public(0, was='b')", "b: str = field.public('', was='a')"],
     "exchanged": ["a: str = field.public('')", "b: int = field.public(0, was='x')", "x: int = field.public(0, was='b')"],
     "wider": ["a: str | None = field.public(None)", "b: int = field.public(0)"],
+    "moved": ["c: str | None = field.public(None, was='a')", "d: int = field.public(0, was='b')"],
+    "required": [
+        "a: str = field.public('')",
+        "b: str = field.public()",
+        "c: int = field.public(0)",
+        "@on.construct",
+        "def begin(self, ctx: Command) -> None: self.b = ''",
+    ],
+    "reused": ["b: str = field.public('', was='a')", "d: int = field.public(0, was='c')"],
 }
 ADVICE = "after `moot node finish-upgrade`, a rollback undoes renames, and "
 
 
 @cache
 def program(code):
-    head = ["from moot import Document, anyone, field\nclass Board(Document):", "gate = anyone"]
+    head = ["from moot import Command, Document, anyone, field, on\nclass Board(Document):", "gate = anyone"]
     return AnyLoader().load(from_source("\n    ".join([*head, *FIELDS[code.decode()]])).encode())
 
 
@@ -49,6 +58,16 @@ def test_a_rollback_drops_the_fields_of_just_the_codes_that_it_redirects(steps, 
             "x exchanged",
             RollbackEffects(True, ("x", "b"), ("b", "x"), advice=f"{ADVICE}would keep the values of x, b"),
             RollbackEffects(True),
+        ),
+        (
+            "plain moved",
+            RollbackEffects(True, ("c", "d"), ("a", "b"), advice=f"{ADVICE}would keep the values of d"),
+            RollbackEffects(True, ("c",), ("a",)),
+        ),
+        (
+            "required reused",
+            RollbackEffects(True, ("d", "b"), ("a", "c", "b"), advice=f"{ADVICE}would keep the values of d"),
+            RollbackEffects(True, ("b",), ("a", "b")),
         ),
         ("plain wider", RollbackEffects(False), RollbackEffects(False)),
     ],
