@@ -3,7 +3,8 @@
 The state before that upgrade is migrated directly to the current code, following the renames of the code in between.
 Renamed fields, rows and changed types therefore follow the usual upgrade rules. The result is a patch to the current state.
 
-Invariant: only dropped or misplaced values are written, and only where the document still has the value that the upgrade left.
+Invariant: only dropped or misplaced values are written, and only where the document still has the value that the upgrade left,
+and no command has written another since.
 """
 
 from __future__ import annotations
@@ -18,13 +19,16 @@ from cluster.documents.execution.repairs import order_of
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Program, Renames
 from cluster.documents.state import Record
 from cluster.documents.state.conversion import moved_fields
+from cluster.documents.state.journal import Changes
 from cluster.documents.state.operator_patch import OPERATIONS_MAX
-from cluster.documents.state.patches.patch import Patch, pointer, same
+from cluster.documents.state.patches.patch import Patch, pointer, same, steps_of
 from cluster.documents.state.values.record import record_type_of
 from cluster.errors import InvalidRequest
 from cluster.ids import Principal
 from cluster.replay.gaps import creates
+from cluster.replay.later_writes import Writes
 from cluster.replay.redacted_export import NO_SEED
+from cluster.replay.timeline import value_at
 from cluster.replay.verify import Replay
 from cluster.shard.apply.upgrades import renames_in
 from cluster.shard.model.code.routes import RenamesOf, no_renames
@@ -92,8 +96,17 @@ def regained(
     now = present.load(replay.live.id, state).state()
     left_out: list[str] = []
     superseded: set[str] = set()
+    history = _History(rows, replay, upgrades)
 
-    for upgrade, (before, after) in reversed(list(zip(upgrades, _dumps(rows, replay, upgrades), strict=True))):
+    def is_written(pointed: str, since: _LossyUpgrade) -> bool:
+        path = steps_of(pointed)
+        value = value_at(now, path)
+        return any(
+            writes.has_written(path, value, present, renames_of(writes.code.code_hash, present.code_hash))
+            for writes in history.writes_since(since)
+        )
+
+    for upgrade, (before, after) in reversed([(each, history.states_around(each)) for each in upgrades]):
         from_before = renames_of(upgrade.before.code_hash, present.code_hash)
         from_after = renames_of(upgrade.after.code_hash, present.code_hash)
         wanted = _taken_over(replay, before, upgrade.before, present, from_before)
@@ -102,7 +115,8 @@ def regained(
         if upgrade.reason not in done:
             wrong = lost | _current_fields(upgrade.misfilled, upgrade.after, present, from_after)
             changes = _changes(wrong, (wanted, left, now), left_out)
-            if patch := [change for change in changes if change["path"] not in superseded]:
+            latest = [change for change in changes if change["path"] not in superseded]
+            if patch := [change for change in latest if not is_written(change["path"], upgrade)]:
                 return RecoveredValues(patch, upgrade.reason, tuple(left_out))
         # An earlier upgrade can only have dropped older values of these fields.
         superseded.update(change["path"] for change in _changes(lost, (wanted, left, left), []))
@@ -157,20 +171,52 @@ def _lossy_upgrades(
             yield _LossyUpgrade(place, before, after, fields, {new for new, _ in missed}, reason)
 
 
-def _dumps(rows: list[dict[str, Any]], replay: Replay, upgrades: list[_LossyUpgrade]) -> Iterator[tuple[bytes, bytes]]:
-    """Replay the history, and yield the state before and after each upgrade. Raises ReplayDiffers."""
+class _History:
+    """Replays a history as far as it is needed, and records what its commands write. The methods raise ReplayDiffers."""
 
-    def dump_after(stretch: list[dict[str, Any]]) -> bytes:
-        with replay.checked():
-            for row in stretch:
-                replay.step(row)
-        assert replay.live.instance is not None, "only an existing document is upgraded"
-        return replay.live.instance.dump()
+    def __init__(self, rows: list[dict[str, Any]], replay: Replay, upgrades: list[_LossyUpgrade]) -> None:
+        self._rows = rows
+        self._replay = replay
+        self._reasons = {upgrade.reason for upgrade in upgrades}
+        self._places = {upgrade.place for upgrade in upgrades}
+        self._replayed = 0
+        self._writes: list[tuple[int, Writes]] = []
+        """The writes from the first lossy upgrade on, each with the offset of the command that began them."""
 
-    first = 0
-    for upgrade in upgrades:
-        yield dump_after(rows[first : upgrade.place]), dump_after([rows[upgrade.place]])
-        first = upgrade.place + 1
+    def states_around(self, upgrade: _LossyUpgrade) -> tuple[bytes, bytes]:
+        """Return the state before and after an upgrade that has not been replayed yet."""
+        return self._state_before(upgrade.place), self._state_before(upgrade.place + 1)
+
+    def writes_since(self, upgrade: _LossyUpgrade) -> list[Writes]:
+        """Return the writes after an upgrade, except those that restored dropped values."""
+        self._advance(len(self._rows))
+        return [writes for place, writes in self._writes if place >= upgrade.place]
+
+    def _state_before(self, place: int) -> bytes:
+        assert place >= self._replayed, "a replay only moves forward"
+        self._advance(place)
+        assert self._replay.live.instance is not None, "only an existing document is upgraded"
+        return self._replay.live.instance.dump()
+
+    def _advance(self, end: int) -> None:
+        with self._replay.checked():
+            for place in range(self._replayed, end):
+                self._step(place)
+        self._replayed = end
+
+    def _step(self, place: int) -> None:
+        row = self._rows[place]
+        changes = self._replay.step(row).changes
+        code = self._replay.live.program
+        if not isinstance(code, DocumentProgram):
+            return
+        if place in self._places or (self._writes and self._writes[-1][1].code is not code):
+            self._writes.append((place, Writes(code)))
+        if self._writes and isinstance(changes, Changes) and not self._restores(row):
+            self._writes[-1][1].add(changes)
+
+    def _restores(self, row: dict[str, Any]) -> bool:
+        return row["kind"] == "repair" and order_of(row["payload"].encode()).reason in self._reasons
 
 
 def _taken_over(

@@ -7,7 +7,7 @@ A state that depends on a command whose outcome differs from the log is never re
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -326,11 +326,11 @@ def causes(exported: dict[str, Any], pointer: str) -> list[Cause]:
     path = steps_of(pointer)
     found: list[Cause] = []
     begun = next(states(exported))[1] if "record" in exported else None
-    before: Any = ABSENT if begun is None else _value(begun.state(), path)
+    before: Any = ABSENT if begun is None else value_at(begun.state(), path)
     for step in steps(exported):
         if not _touches(step, path[0]):
             continue
-        after = ABSENT if step.instance is None else _value(step.instance.state(), path)
+        after = ABSENT if step.instance is None else value_at(step.instance.state(), path)
         if (before is ABSENT) != (after is ABSENT) or (after is not ABSENT and not same(before, after)):
             found.append(Cause(step.position, step.row, before, after))
         before = after
@@ -352,7 +352,8 @@ def _touches(step: Step, name: str) -> bool:
     return step.outcome.code is Code.OK and isinstance(changes, Changes) and name in changes.fields
 
 
-def _value(state: Any, path: list[str]) -> Any:
+def value_at(state: Any, path: Iterable[str]) -> Any:
+    """Return the part of a JSON value at this path, or `ABSENT`."""
     for name in path:
         if isinstance(state, dict) and name in state:
             state = state[name]

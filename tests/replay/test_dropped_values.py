@@ -10,7 +10,17 @@ from cluster.shard.model.code.routes import no_renames
 from cluster.simulate import simulate
 from tests.node.admin.field_versions import code
 
-DISCARD = """
+HANDLERS = """
+    @on.message
+    def write(self, ctx: Command, text: str) -> None:
+        self.{0} = text
+        for item in [*self.items.values(), *self.listed]:
+            item.{1} = text
+
+    @on.message
+    def replace(self, ctx: Command, text: str) -> None:
+        self.listed[0] = Item(text)
+
     @on.message
     def discard(self, ctx: Command) -> None:
         ctx.delete()
@@ -28,7 +38,7 @@ class Notes:
 
     def upgrade(self, *names):
         self.version += 1
-        self.simulation.deploy(self.define(code(self.version, *names) + DISCARD).Notes)
+        self.simulation.deploy(self.define(code(self.version, *names) + HANDLERS.format(*names)).Notes)
         self.ann.touch()
 
     def drop_and_declare_again(self):
@@ -77,15 +87,35 @@ def test_newer_values_and_changed_lists_are_kept(notes):
     assert (values.patch, values.left_out) == (replacing("one", f"{notes.row(0)}/title"), ("/listed",))
 
 
-def test_a_value_that_was_cleared_after_its_recovery_stays_cleared_unless_the_repair_was_cut_short(notes, monkeypatch):
+@pytest.mark.parametrize("later", ["nothing", "a drop", "a rename"])
+def test_a_value_that_was_overwritten_with_the_default_stays_overwritten(notes, later):
+    notes.drop_and_declare_again()
+    notes.ann.write(text="new")
+    notes.ann.write(text="")
+    if later == "a drop":
+        notes.drop_and_declare_again()
+    elif later == "a rename":
+        notes.upgrade("label", "headline", "name", "title")
+    assert notes.recover().patch == []
+
+
+@pytest.mark.parametrize(("texts", "is_recovered"), [([""], True), (["new", ""], False)])
+def test_replacing_a_record_overwrites_only_the_fields_that_change(notes, texts, is_recovered):
+    notes.drop_and_declare_again()
+    for text in texts:
+        notes.ann.replace(text=text)
+    assert ("/listed/0/title" in [change["path"] for change in notes.recover().patch]) == is_recovered
+
+
+def test_a_repair_that_was_cut_short_is_continued_without_the_values_that_were_cleared_since(notes, monkeypatch):
     notes.drop_and_declare_again()
     values = notes.recover()
-    notes.repair(values)
+    notes.repair(values._replace(patch=values.patch[:1]))
     notes.simulation.repair(replacing("", "/name"), reason="no longer wanted")
     assert notes.recover() == RecoveredValues([])
 
-    monkeypatch.setattr(dropped_values, "OPERATIONS_MAX", len(values.patch))
-    assert notes.recover().patch == replacing("one", "/name")
+    monkeypatch.setattr(dropped_values, "OPERATIONS_MAX", 1)
+    assert notes.recover().patch == replacing("one", f"{notes.row(0)}/title", "/listed/0/title")
 
 
 def test_the_latest_loss_is_recovered_first_and_supersedes_older_values(notes):
