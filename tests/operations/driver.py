@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
-from itertools import count
+from itertools import count, pairwise
 from random import Random
 
 import pytest
@@ -13,8 +13,8 @@ from cluster.errors import ClusterError
 from cluster.foundation.command_errors import Exit
 from cluster.ids import Position
 from tests.cli.operated_node import OperatedNode
-from tests.operations.model import Document, State
-from tests.operations.schemas import Author, Field, Version
+from tests.operations.model import EMPTY, Document, State
+from tests.operations.schemas import Author, Field, Slot, Version
 
 SPACE = "sheets"
 KEYS = ("busy", "slow", "idle")
@@ -92,14 +92,19 @@ class Driver:
             document.create()
         for slot in self._version.slots:
             if self._random.random() < 0.6:
-                message = {"name": self._version.names[slot[0]], "row": slot[1], "value": next(self._values)}
-                await self._node.member.send(SPACE, document.key, "put", message)
-                document.write(slot, message["value"])
+                await self._put(document, slot, next(self._values))
+                if self._random.random() < 0.2:
+                    await self._put(document, slot, EMPTY)
         await self._see(document)
         if self._random.random() < 0.4:
             existing = {each.key: each.states[-1] for each in self._documents if each.exists}
             self._moments.append((await self._node.moment(), existing))
             print(f"the time is {self._moments[-1][0]}")
+
+    async def _put(self, document: Document, slot: Slot, value: str) -> None:
+        message = {"name": self._version.names[slot[0]], "row": slot[1], "value": value}
+        await self._node.member.send(SPACE, document.key, "put", message)
+        document.write(slot, value)
 
     async def _deny(self, document: Document) -> None:
         print(f"deny a message and refuse a creation of {document.key}")
@@ -140,7 +145,8 @@ class Driver:
             print(f"  {done.out.strip()}")
             message = done.json["error"]["message"]
             words = re.findall(r"\w+", message)
-            named = [each for each, name in self._version.names.items() if name in words and each not in version.names]
+            ending = [each for each in self._version.names if not version.holds(each, self._version)]
+            named = [each for each in ending if self._version.names[each] in words]
             assert done.code == Exit.REFUSED
             if AMBIGUOUS.search(message):
                 return
@@ -161,6 +167,7 @@ class Driver:
         left_out = done.json["left_out"]
         assert self._version.container == "list" or not left_out, "only a list that has changed may be skipped"
         untraceable = [each for each in self._version.names if each.is_recovered and each not in declared]
+        untraceable += [each for each in self._version.names if each.is_widened and each not in self._version.wide]
         for document in self._documents:
             in_lists = self._version.of_kind("Item") if document.key in left_out else []
             document.restore_fields(self._version, [*untraceable, *in_lists])
@@ -227,9 +234,9 @@ class Driver:
         return self._timeline[-1]
 
     def _interrupted_since(self, state: State) -> set[Field]:
-        """Return the fields of a state that a later version has lacked."""
-        later = self._timeline[state.deployments :]
-        return {each for each in state.version.names for version in later if each not in version.names}
+        """Return the fields of a state that a later version has lacked or narrowed."""
+        steps = list(pairwise([state.version, *self._timeline[state.deployments :]]))
+        return {each for each in state.version.names for before, after in steps if not after.holds(each, before)}
 
     def _pick(self) -> Document:
         weights = [*USE_WEIGHTS, *[USE_WEIGHTS[-1]] * (len(self._documents) - len(KEYS))]

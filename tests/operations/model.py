@@ -4,7 +4,7 @@ The model does not predict when a document is upgraded. It keeps the set of valu
 document narrows the set to one.
 
 Invariant: a slot loses its value only if a tool has named its field since the document was last read, and no value moves to
-another field, except from a removed field to one that has had its name.
+another field, except from a removed field to one that has had its name. `restore-fields` revives no cleared value.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ class Document:
     allowed: dict[Slot, set[str]] = field(default_factory=dict)
     owed: dict[Slot, str] = field(default_factory=dict)
     _held: dict[Slot, str] = field(default_factory=dict)
+    _cleared: dict[Slot, int] = field(default_factory=dict)
+    """For each slot that a client has cleared, the number of states until then."""
 
     def create(self, copied: State | None = None) -> None:
         self.exists = True
@@ -56,6 +58,9 @@ class Document:
     def write(self, slot: Slot, value: str) -> None:
         self.allowed[slot] = {value}
         self.owed.pop(slot, None)
+        if value == EMPTY:
+            self._held = self._held | {slot: EMPTY}
+            self._cleared[slot] = len(self.states)
 
     def may_lose(self, fields: Collection[Field]) -> None:
         for slot, values in self.allowed.items():
@@ -85,8 +90,18 @@ class Document:
             if slot in self.owed and slot[0] not in skipped:
                 self.allowed[slot] = {self.owed.pop(slot)}
             elif EMPTY in (allowed := self.allowed.setdefault(slot, {EMPTY})):
-                for state in self.states:
-                    allowed |= {value for old, value in state.values.items() if _are_namesakes(old, slot)}
+                allowed |= self._revivable(slot)
+
+    def _revivable(self, slot: Slot) -> set[str]:
+        """Return the old values of a slot's namesakes, except its own from before it was cleared."""
+        # The tools cannot tell that a recovered field is the removed one, so clearing it leaves the older values recoverable.
+        first = 0 if slot[0].is_recovered else self._cleared.get(slot, 0)
+        return {
+            value
+            for number, state in enumerate(self.states)
+            for old, value in state.values.items()
+            if _are_namesakes(old, slot) and (old != slot or number >= first)
+        }
 
     def see(self, state: State) -> None:
         """Check the result of a read."""

@@ -1,4 +1,4 @@
-"""Generated versions of a document class, which rename, add and remove the fields of the document and of its records.
+"""Generated versions of a document class, which rename, widen, add and remove the fields of the document and of its records.
 
 A `Field` keeps its identity across versions, whatever its name. That identity, and not `was=`, tells the model where a value
 belongs.
@@ -64,11 +64,13 @@ class Field:
     kind: a key of `NAMES`.
     names: every name that it has had in any version.
     is_recovered: whether a version has brought it back under a new name after its removal.
+    is_widened: whether a version has renamed it and widened its type, which a rollback cannot undo.
     """
 
     kind: str
     names: set[str] = field(default_factory=set)
     is_recovered: bool = False
+    is_widened: bool = False
 
     @property
     def slots(self) -> list[Slot]:
@@ -85,6 +87,7 @@ class Version:
     """One version of the class.
 
     was: the `was=` option of the fields that have one.
+    wide: the fields whose type is `str | None`. Their names are unique, and later versions keep them.
     """
 
     number: int
@@ -92,6 +95,7 @@ class Version:
     container: str
     names: dict[Field, str]
     was: dict[Field, str]
+    wide: frozenset[Field] = frozenset()
 
     @property
     def slots(self) -> list[Slot]:
@@ -99,6 +103,13 @@ class Version:
 
     def of_kind(self, kind: str) -> list[Field]:
         return [each for each in self.names if each.kind == kind]
+
+    def editable(self, kind: str) -> list[Field]:
+        return [each for each in self.of_kind(kind) if each not in self.wide]
+
+    def holds(self, each: Field, written_by: Version) -> bool:
+        """Whether this version has a place for the values that another version gives a field."""
+        return each in self.names and (each in self.wide or each not in written_by.wide)
 
     def removed_as(self, name: str) -> Field | None:
         """Return the last field that had a name in an ancestor, unless it was renamed instead of removed."""
@@ -138,6 +149,8 @@ class Version:
 
     def _declaration(self, declared: Field, annotation: str, function: str, options: list[str]) -> str:
         was = [f'was="{self.was[declared]}"'] if declared in self.was else []
+        if declared in self.wide:
+            annotation += " | None"
         return f"    {self.names[declared]}: {annotation} = {function}({', '.join([*options, *was])})"
 
     def __str__(self) -> str:
@@ -157,10 +170,10 @@ class Author:
         """Return a new version that differs from `parent` by a few edits, none of which needs a hook."""
         random = self._random
         kept_was = {each: was for each, was in parent.was.items() if random.random() < 0.5}
-        version = Version(len(self.versions) + 1, parent, parent.container, dict(parent.names), kept_was)
+        version = Version(len(self.versions) + 1, parent, parent.container, dict(parent.names), kept_was, parent.wide)
         for kind in random.sample(list(NAMES), random.randint(1, len(NAMES))):
             for edit in random.choices(
-                [self._rename, self._swap, self._remove, self._add], [3, 1, 2, 2], k=random.randint(1, 2)
+                [self._rename, self._swap, self._remove, self._add, self._widen], [3, 1, 2, 2, 1], k=random.randint(1, 2)
             ):
                 edit(version, kind)
 
@@ -178,29 +191,37 @@ class Author:
             if removed not in declared and was not in used and free:
                 names = parent.names | {removed: self._random.choice(free)}
                 removed.is_recovered = True
-                return self._keep(Version(len(self.versions) + 1, parent, parent.container, names, {removed: was}))
+                return self._keep(Version(len(self.versions) + 1, parent, parent.container, names, {removed: was}, parent.wide))
         return None
 
     def _keep(self, version: Version) -> Version:
         for each, name in version.names.items():
             each.names.add(name)
+            each.is_widened |= each in version.wide
         self.versions.append(version)
         return version
 
     def _rename(self, version: Version, kind: str) -> None:
-        inherited = [each for each in version.of_kind(kind) if each in version.parent.names]
+        inherited = [each for each in version.editable(kind) if each in version.parent.names]
         free = [name for name in NAMES[kind] if name not in version.names.values()]
         if inherited and free:
             version.names[self._random.choice(inherited)] = self._random.choice(free)
 
+    def _widen(self, version: Version, kind: str) -> None:
+        inherited = [each for each in version.editable(kind) if each in version.parent.names]
+        if inherited and kind != "container":
+            widened = self._random.choice(inherited)
+            version.names[widened] = f"wide_{version.names[widened]}_{version.number}_{len(version.wide)}"
+            version.wide |= {widened}
+
     def _swap(self, version: Version, kind: str) -> None:
-        inherited = [each for each in version.of_kind(kind) if each in version.parent.names]
+        inherited = [each for each in version.editable(kind) if each in version.parent.names]
         if len(inherited) > 1:
             one, other = self._random.sample(inherited, 2)
             version.names |= {one: version.names[other], other: version.names[one]}
 
     def _remove(self, version: Version, kind: str) -> None:
-        if len(fields := version.of_kind(kind)) > 1:
+        if len(fields := version.editable(kind)) > 1:
             removed = self._random.choice(fields)
             del version.names[removed]
             version.was.pop(removed, None)
