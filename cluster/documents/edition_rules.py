@@ -402,3 +402,12 @@ A command's verdicts are logged with log version 8. Subscriptions gain the field
 """
 GRPC_NAMES: Final = 8
 """With a pin, a document class accepts the option `grpc_names`, also in manifests. Its schema then has the key `grpcNames`."""
+SHARED_TUPLES: Final = 8
+"""With a pin, a schema that repeats over 4,096 items of nested tuples describes each tuple once, however shallow they are."""
+TYPE_SIZE_LIMIT: Final = 8
+"""With a pin, a new deployment is rejected if its aliases, named tuples and defaults expand to too many parts."""
+UNMETERED_DEFAULTS_LIMIT: Final = 8
+"""With a pin, the defaults in an answer, an HTTP body, a repair or an edited state have the limits of those in a message.
+
+Only the leader checks them, before it logs the command.
+"""

@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster
-from cluster.documents.deploy.bundle import from_source
+from cluster.documents.deploy.bundle import FORMAT, from_source
 from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX
 from cluster.errors import ClusterError
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
@@ -131,7 +131,7 @@ async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, tmp_path):
     count = 4 * REQUEST_BYTES_MAX // row_bytes
     allowed = sheets.empty(count)
     async with LiveCluster(tmp_path / "cluster", 1, shards=1, http=True) as live:
-        await live.deploy_bundle("sheets", from_source(sheets.source).encode())
+        await live.deploy_bundle("sheets", from_source(sheets.source).pinned(FORMAT).encode())
         transports = Transports(live, "sheets", sheets.source)
         ways = [transports.generic, transports.typed, transports.session, transports.websocket, transports.http]
         for send in ways:

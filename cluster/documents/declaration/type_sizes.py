@@ -12,10 +12,12 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from cluster.documents.source import class_name, walk
+from cluster.documents.source import children, class_name, walk
 
 EXPANDED_TYPES_MAX: Final = 2**18
-"""Per bundle. Loading that many takes seconds, but earlier releases accepted them."""
+"""Per bundle. Loading that many takes seconds."""
+_VALUES_PER_PART: Final = 64
+"""The values of a `Literal` are never expanded, but each use hashes and lists them."""
 _NAME: Final = re.compile(r"[^\W\d]\w*")
 
 
@@ -76,12 +78,21 @@ def _calls_in(field: ast.AnnAssign) -> Iterator[str]:
 
 
 def _names_in(expression: ast.expr) -> Iterator[str]:
-    for node in walk(expression):
+    """Yield a name for each part of a type. A string is a quoted type, except in a `Literal`."""
+    pending: list[ast.AST] = [expression]
+    while pending:
+        node = pending.pop()
         match node:
+            case ast.Subscript(ast.Name("Literal") | ast.Attribute(_, "Literal"), inner):
+                values = inner.elts if isinstance(inner, ast.Tuple) else [inner]
+                yield from ["Literal"] * (1 + len(values) // _VALUES_PER_PART)
+                pending += [value for value in values if not isinstance(value, ast.Constant)]
+                continue
             case ast.Name(name) | ast.Attribute(_, name):
                 yield name
             case ast.Constant(str(text)):
                 yield from _NAME.findall(text)
+        pending += children(node)
 
 
 def _size_of(name: str, definitions: Mapping[str, list[str]], sizes: dict[str, int]) -> int:

@@ -25,3 +25,16 @@ LARGEST = f"T{LEVELS}"
 def test_the_use_that_exceeds_the_limit_is_found(source, line):
     found = find_oversized_types({"kinds.py": ast.parse(DOUBLING), "main.py": ast.parse(source)})
     assert found == (line and ("main.py", line))
+
+
+@pytest.mark.parametrize("literal", ["Literal", "typing.Literal"])
+def test_the_text_of_a_literal_does_not_expand(literal):
+    zones = [f"Area/Some City{at}" for at in range(600)]
+    source = f"Zone = {literal}{[*zones, LARGEST]}\n" + "zone: Zone\n" * 1_000
+    assert find_oversized_types({"kinds.py": ast.parse(DOUBLING), "main.py": ast.parse(source)}) is None
+
+
+@pytest.mark.parametrize("values", [list(range(1_000)), "[T10]"], ids=["many values", "an alias"])
+def test_a_large_literal_counts_where_it_is_multiplied(values):
+    source = f"Many = Literal{values}\nRow = tuple[{'Many, ' * 200}]\nGrid = tuple[{'Row, ' * 200}]\ngrid: Grid"
+    assert find_oversized_types({"kinds.py": ast.parse(DOUBLING), "main.py": ast.parse(source)}) == ("main.py", 4)

@@ -3,11 +3,12 @@
 import json
 from contextlib import nullcontext
 
+import msgspec
 import pytest
 
 from cluster.documents.edition_rules import PARSING_STEPS
 from cluster.documents.execution import expanded_input
-from cluster.documents.execution.expanded_input import COSTLY, check_message, check_repair, is_costly
+from cluster.documents.execution.expanded_input import COSTLY, check_message, check_repair, check_state, is_costly
 from cluster.documents.runtime import HTTP_CHANNEL, Settings
 from cluster.documents.state.expansion import Expansion
 from cluster.errors import TooLarge
@@ -76,3 +77,14 @@ def test_a_presence_value_must_fit_its_limit_with_its_defaults(count, fits):
     presence = loaded(source + "    here: Presence[Desk] = field.public()").declaration.presence
     with nullcontext() if fits else pytest.raises(TooLarge):
         assert len(json.loads(presence.canonical(encoded({"pages": [{}] * count}).ljust(1_000)))["pages"]) == count
+
+
+@pytest.mark.parametrize(("format", "fits"), [(None, True), (7, True), (8, False)])
+def test_a_state_of_many_small_defaults_is_accepted_before_edition_8(format, fits):
+    source = SOURCE.replace("10_000", "1").replace("tuple[int, ...] = (0,) * 50", "tuple[bool, ...] = (False,) * 1_000")
+    program = loaded(source, format=format)
+    pages = {"a": [{}] * 3_100}
+    with nullcontext() if fits else pytest.raises(TooLarge, match="to the state"):
+        check_state(program, msgspec.msgpack.encode({"pages": pages}))
+    with nullcontext() if fits else pytest.raises(TooLarge, match="to the patch"):
+        check_repair(program, encoded({"reason": "a test", "patch": [{"op": "add", "path": "/pages", "value": pages}]}))

@@ -50,9 +50,9 @@ def nested(level, depth):
 
 @pytest.fixture
 def load(tmp_path):
-    def load_source(source):
+    def load_source(source, format=bundle.FORMAT):
         (file := tmp_path / "pages.py").write_text(f"{source}# {tmp_path.name}\n")  # the loader caches by source
-        return BundleLoader().load(bundle.from_path(file).encode())
+        return BundleLoader().load(bundle.from_path(file).pinned(format).encode())
 
     return load_source
 
@@ -68,6 +68,20 @@ def test_the_output_is_in_proportion_to_the_source(load, level):
     for generate in (python_stub, typescript_stub):
         with pytest.raises(TooLarge, match="repeats its tuples"):
             generate(schema, "pages")
+
+
+@pytest.mark.parametrize("format", [None, 7])
+def test_a_large_grid_keeps_its_messages_and_stubs_before_edition_8(load, format):
+    source = f"{HEAD}Row = tuple[{'int, ' * 65}]\nGrid = tuple[{'Row, ' * 65}]\n{TAIL.format('Grid')}"
+    schema = load(source, format).schema()
+    assert {"PagesViewValue", "PagesViewValueItem65"} <= Api(schema, "pages").messages.keys()
+    for generate in (python_stub, typescript_stub):
+        assert "value" in generate(schema, "pages")
+
+
+@pytest.mark.parametrize(("depth", "is_shared"), [(12, False), (13, True)])
+def test_only_deep_tuples_are_shared_before_edition_8(load, depth, is_shared):
+    assert bool(load(nested(DOUBLING["alias"], depth), 7).schema()["$defs"]) is is_shared
 
 
 def test_comments_omit_long_defaults(load):
@@ -112,6 +126,12 @@ def test_the_limit_counts_each_type_once_per_use_and_spares_deployed_code(load, 
 
     monkeypatch.setattr(type_sizes, "EXPANDED_TYPES_MAX", 2 * 15)
     assert load(f"{source}# other code\n").schema()["fields"]
+
+
+@pytest.mark.parametrize("format", [None, 7])
+def test_the_limit_does_not_apply_before_edition_8(load, monkeypatch, format):
+    monkeypatch.setattr(type_sizes, "EXPANDED_TYPES_MAX", 1)
+    assert load(nested(DOUBLING["alias"], 3), format).schema()["fields"]
 
 
 def test_records_do_not_multiply(load):
