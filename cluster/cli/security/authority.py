@@ -20,6 +20,8 @@ from cluster.foundation.text_files import json_of, utf8_of
 
 EVERY_CLIENT: Final = "account"
 """The audience that Keycloak puts in the tokens of every client."""
+_NO_AUDIENCE: Final = "an issuer requires an audience"
+"""The start of a node's error for a request in which it finds no audience."""
 
 _Value = TypeVar("_Value")
 
@@ -174,21 +176,19 @@ def add(
     named = [checked_space(space) for each in spaces or () for space in each.split(",")]
     request: dict[str, Any] = {"name": name, "reason": reason, "spaces": named, "anonymous": anonymous}
     if issuer:
-        request |= {
-            "issuer": issuer,
-            "audience": audiences[0],
-            "other_audiences": audiences[1:],
-            "moved_from": moved_from or "",
-        }
+        request |= {"issuer": issuer, "moved_from": moved_from or "", **_audience_fields(audiences)}
         request |= {"client_id": client_id, "reach": _split(reach)}
         request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": groups}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca_file) if ca_file is not None else ""}
 
-    answer = cluster.ask("AddAuthority", **request)
+    try:
+        answer = cluster.ask("AddAuthority", **request)
+    except InvalidRequest as error:
+        if len(audiences) > 1 and error.message.startswith(_NO_AUDIENCE):
+            raise InvalidRequest("several audiences require release 0.8 on all nodes and routers") from None
+        raise
     if email_if or groups:
         _check_selected(cluster, name)
-    if len(audiences) > 1:
-        _check_audiences(cluster, name)
 
     removed = [{"option": _option_of(each.name, each.value), "value": each.value} for each in answer.removed]
     result = {"authority": name, "changed": answer.changed}
@@ -283,10 +283,14 @@ def _check_selected(cluster: Cluster, name: str) -> None:
         raise InvalidRequest(f"{name} was added without claims, which require release 0.7: upgrade, and run this command again")
 
 
-def _check_audiences(cluster: Cluster, name: str) -> None:
-    """Raise InvalidRequest if the node has ignored all audiences but the first, as releases before 0.8 do."""
-    if not any(each.name == name and each.other_audiences for each in cluster.ask("ListAccess").authorities):
-        raise InvalidRequest(f"{name} has only its first audience: several require release 0.8, so upgrade and run this again")
+def _audience_fields(audiences: list[str]) -> dict[str, Any]:
+    """Return the fields of a request that name its audiences.
+
+    Releases before 0.8 ignore `other_audiences`. Without `audience`, they reject the request instead of storing a part of it.
+    """
+    if len(audiences) == 1:
+        return {"audience": audiences[0]}
+    return {"other_audiences": audiences}
 
 
 def _key_set(path: Path | None) -> bytes:

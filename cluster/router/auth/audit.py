@@ -56,6 +56,7 @@ TARGETS: Final = (
     "name",
     "issuer",
     "audience",
+    "other_audiences",
     "client_id",
     "reach",
     "anonymous",

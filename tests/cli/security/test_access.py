@@ -120,14 +120,13 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     acme = {"name": "acme", "issuer": "https://login.example", "audience": "web", "groups": ["cn=a,ou=b"]}
     removed = [{"name": "email_if", "value": "hd"}, {"name": "groups", "value": "x y,z"}, {"name": "keys"}]
     node.answers["AddAuthority"] = [{"changed": True, "removed": removed}]
-    node.answers["ListAccess"] = [{"authorities": [acme]}, {"authorities": [acme | {"other_audiences": ["app"]}]}]
-    assert "only its first" in (await typed(node, tmp_path, *add, "--audience", "app")).err, "an older node ignores the others"
+    node.answers["ListAccess"] = [{"authorities": [acme | {"other_audiences": ["app"]}]}]
 
     add = (*add, "--audience", "app", "--moved-from", "https://old.example", "--groups-claim", "roles")
     done = await typed(node, tmp_path, *add, "--groups", "a,b", "--group", "cn=a,ou=b")
     sent = {
-        "audience": "web",
-        "other_audiences": ["app"],
+        "audience": "",
+        "other_audiences": ["web", "app"],
         "moved_from": "https://old.example",
         "groups": ["a", "b", "cn=a,ou=b"],
     }

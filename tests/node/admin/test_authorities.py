@@ -27,6 +27,7 @@ async def add(node, **fields):
         ({"issuer": "", "email_if": ["hd"]}, "selecting claims requires an issuer"),
         ({"groups": ["staff"]}, "require each other"),
         ({"issuer": "", "other_audiences": ["app"]}, "`moved_from` require an issuer"),
+        ({"audience": ""}, "an issuer requires an audience"),
         ({"other_audiences": ["app", ""]}, "none may be empty"),
         ({"other_audiences": [f"app{number}" for number in range(AUDIENCES_MAX)]}, f"up to {AUDIENCES_MAX} audiences"),
     ],
@@ -45,6 +46,14 @@ async def test_an_authority_is_listed_with_the_settings_that_it_has(fields, impl
     await add(node, **fields)
     (listed,) = (await access.list_access(node.context, {}))["authorities"]
     assert listed == {"name": "acme", "by": listed["by"], "since_ms": listed["since_ms"], **ISSUER, **fields, **implied}
+
+
+async def test_other_audiences_may_list_all_audiences():
+    node = Node()
+    audiences = [f"app{number}" for number in range(AUDIENCES_MAX)]
+    await add(node, audience="", other_audiences=audiences)
+    (listed,) = (await access.list_access(node.context, {}))["authorities"]
+    assert [listed["audience"], *listed["other_audiences"]] == audiences
 
 
 async def test_a_switch_to_fetched_keys_reports_that_the_given_ones_are_removed(monkeypatch):
