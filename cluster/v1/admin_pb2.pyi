@@ -5580,6 +5580,7 @@ class ForkDocumentRequest(_message.Message):
     SEEN_BY_FIELD_NUMBER: _builtins.int
     CODE_HASH_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
+    WITHOUT_ALARMS_FIELD_NUMBER: _builtins.int
     source: _builtins.str
     """The source document as `space/key`, which is recorded in the history."""
     seen_by: _builtins.str
@@ -5590,6 +5591,8 @@ class ForkDocumentRequest(_message.Message):
     """The hash of the bundle that the source ran at `position`."""
     state: _builtins.bytes
     """The state, as produced by a replay of the source's history."""
+    without_alarms: _builtins.bool
+    """Confirms that the state's alarms end no role that an identify handler granted."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document to create."""
@@ -5609,10 +5612,11 @@ class ForkDocumentRequest(_message.Message):
         seen_by: _builtins.str = ...,
         code_hash: _builtins.bytes = ...,
         state: _builtins.bytes = ...,
+        without_alarms: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "document", b"document", "position", b"position", "seen_by", b"seen_by", "source", b"source", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "document", b"document", "position", b"position", "seen_by", b"seen_by", "source", b"source", "state", b"state", "without_alarms", b"without_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5662,8 +5666,9 @@ class RestoreDocumentRequest(_message.Message):
     THAW_FIELD_NUMBER: _builtins.int
     KEPT_FIELDS_FIELD_NUMBER: _builtins.int
     WITH_ALARMS_FIELD_NUMBER: _builtins.int
+    WITHOUT_ALARMS_FIELD_NUMBER: _builtins.int
     state: _builtins.bytes
-    """The state, as in `ExportedDocument`. Its asks and other pending work are ignored. So are its alarms, without `with_alarms`."""
+    """The state, as in `ExportedDocument`. Its pending work is ignored, but see `with_alarms`."""
     code_hash: _builtins.bytes
     """The hash of the bundle that the state belongs to."""
     idempotency_key: _builtins.bytes
@@ -5681,9 +5686,11 @@ class RestoreDocumentRequest(_message.Message):
     thaw: _builtins.bool
     """Without `create`: as in `RepairDocumentRequest`."""
     with_alarms: _builtins.bool
-    """Whether the state's alarms replace those of the document, except for the alarms of flows. If the class has an identify
-    handler, a state with alarms requires this, and none of them may be overdue.
+    """Whether the state's alarms replace those of the document, except for the alarms of flows. With an identify handler,
+    none may be overdue.
     """
+    without_alarms: _builtins.bool
+    """As in `ForkDocumentRequest`."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document to write."""
@@ -5717,10 +5724,11 @@ class RestoreDocumentRequest(_message.Message):
         thaw: _builtins.bool = ...,
         kept_fields: _abc.Iterable[_builtins.str] | None = ...,
         with_alarms: _builtins.bool = ...,
+        without_alarms: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "expected", b"expected", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw", "with_alarms", b"with_alarms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw", "with_alarms", b"with_alarms", "without_alarms", b"without_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8571,7 +8579,7 @@ class AddAuthorityRequest(_message.Message):
     without `moved_from`.
     """
     audience: _builtins.str
-    """The audience (`aud` claim) that the tokens must have, unless they have one of `other_audiences`."""
+    """An accepted audience (`aud` claim). Optional with `other_audiences`."""
     keys: _builtins.bytes
     """The issuer's public keys, as a JWK Set. If set, nodes use only these keys. If empty, nodes fetch the keys from the issuer."""
     ca: _builtins.str
@@ -8612,7 +8620,7 @@ class AddAuthorityRequest(_message.Message):
 
     @_builtins.property
     def other_audiences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Up to 15 further audiences. A user is the same principal with each of them."""
+        """Further audiences, up to 16 in all. Releases before 0.8 ignore them, and reject an empty `audience`."""
 
     def __init__(
         self,

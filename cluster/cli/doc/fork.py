@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -25,6 +26,7 @@ from cluster.tools.transfer.restoring import Restorer, Snapshot
 WithAlarms = Annotated[
     bool, typer.Option("--with-alarms", help="Also restore the alarms that were pending. Overdue ones fire immediately.")
 ]
+WithoutAlarms = Annotated[bool, typer.Option("--without-alarms", help="Confirm that omitted alarms end no role.")]
 
 
 @changing("moot doc read {to}")
@@ -37,17 +39,17 @@ def fork(
     viewer: Viewer = None,
     epoch: Epoch = 0,
     with_alarms: WithAlarms = False,
+    without_alarms: WithoutAlarms = False,
     role: Roles = None,
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
-    With --output, the file contains the history up to the index --at. Tests can resume from the file with
-    `Document.simulate(history=FILE)`, and the `moot doc` commands replay, show, diff, why and audit can read it. With --as, the
-    file contains no commands, only the state that the principal could see: hidden fields have their default values.
+    With --output, the file contains the history up to --at. Tests can resume from it with `Document.simulate(history=FILE)`,
+    and the `moot doc` commands replay, show, diff, why and audit can read it. With --as, the file contains no commands, only
+    the state that the principal could see: hidden fields have their default values.
 
     With --to, a single logged command creates a new document with that state. The constructor and the gate do not run. The new
-    document has no asks or flows, and alarms only with --with-alarms. The code must already have been deployed to the target
-    space.
+    document has no asks or flows. The code must have been deployed to the target space.
 
     Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
     the target already exists.
@@ -56,6 +58,7 @@ def fork(
     """
     if (output is None) is (not to):
         raise WrongUsage("exactly one of --output and --to is required", next_step="--output FILE, or --to SPACE/KEY")
+    check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
     if with_alarms and (viewer or not to):
         raise WrongUsage("--with-alarms requires --to, and excludes --as", state="nothing was sent")
     who = principal_named(viewer)
@@ -76,12 +79,13 @@ def fork(
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
         if not with_alarms:
             alarms_left = len(alarms_in(original.dump()))
-        if viewer and alarms_left and original.tree.is_set(IDENTITIES_FIELD):  # the leader never sees the alarms of a view
+        may_keep_roles = alarms_left and not without_alarms and original.tree.is_set(IDENTITIES_FIELD)
+        if viewer and may_keep_roles:  # the leader never sees the alarms of a view
             message = "the state has alarms, which may end the roles that @on.identify granted, and a view lacks them"
-            raise WrongUsage(
-                message, state="nothing was sent", next_step="omit --as, or write the view to a file with --output"
-            )
-        created = cluster.call(lambda client: Restorer(client.admin, with_alarms=with_alarms).create(target, snapshot)).position
+            next_step = "omit --as, write the view to a file with --output, or add --without-alarms if they end none"
+            raise WrongUsage(message, state="nothing was sent", next_step=next_step)
+        restorer = partial(Restorer, with_alarms=with_alarms, without_alarms=without_alarms)
+        created = cluster.call(lambda client: restorer(client.admin).create(target, snapshot)).position
         assert created is not None, "a real run has a position"
         result = {"to": str(target), "made": position_json(created), "alarms_left": alarms_left}
         text = f"{target} begins at {created} as {forked['document']} was"
@@ -102,6 +106,12 @@ def fork(
     say_unknown(roles)
     if left_out:
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
+
+
+def check_alarm_options(*, with_alarms: bool, without_alarms: bool) -> None:
+    """Raise WrongUsage if both options are given."""
+    if with_alarms and without_alarms:
+        raise WrongUsage("--with-alarms and --without-alarms are mutually exclusive", state="nothing was sent")
 
 
 def say_alarms_left(count: int) -> None:

@@ -13,7 +13,7 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.doc.commands import Address, position_json, position_of
-from cluster.cli.doc.fork import WithAlarms, say_alarms_left, snapshot_at
+from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, snapshot_at
 from cluster.cli.doc.history import Source, reading, state_of, warn
 from cluster.cli.doc.time_travel import show_patch
 from cluster.cli.output import changing, if_json, say
@@ -57,6 +57,7 @@ def repair(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
     who: AsPrincipal = "",
     with_alarms: WithAlarms = False,
+    without_alarms: WithoutAlarms = False,
 ) -> None:
     """Modify the state of a document manually with a JSON Patch.
 
@@ -64,10 +65,9 @@ def repair(
     patch is applied atomically as one logged command: viewers see the change, and `moot doc log` shows who made it and why. No
     document code runs, but types and limits are checked as for a handler.
 
-    Instead of --patch, you can pass --back-to, which resets the fields to their values at an earlier position, or --like, which
-    copies them from another document. Both work for states of any size, including their files. They leave asks and flows
-    unchanged, as well as any field that only one of the two states has. Alarms change only with --with-alarms. --back-to
-    creates a deleted document again.
+    Instead of --patch, --back-to resets the fields to their values at an earlier position, and --like copies them from another
+    document. Both work for states of any size, including their files. They leave asks and flows unchanged, as well as any field
+    that only one of the two states has. --back-to creates a deleted document again.
 
     With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
@@ -79,6 +79,7 @@ def repair(
     if len([each for each in (patch, like, back_to) if each]) > 1:
         message = "--patch, --like and --back-to are mutually exclusive"
         raise WrongUsage(message, state="nothing was sent", next_step="pass only one of them")
+    check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
     if with_alarms and not (like or back_to):
         raise WrongUsage("--with-alarms requires --back-to or --like", state="nothing was sent")
     operations = _operations(patch or "[]")
@@ -90,7 +91,7 @@ def repair(
         model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
 
         async def restore(client: Client) -> Result:
-            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms)
+            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms)
             if isinstance(model, DocumentId):
                 return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
             exported = await exported_state(cluster.routes, target, (model.epoch, model.index), warn)

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import Cluster, open_client, run
-from cluster.cli.doc.fork import WithAlarms, say_alarms_left
+from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
 from cluster.client import Client
@@ -60,14 +60,14 @@ def fork(
         ),
     ],
     with_alarms: WithAlarms = False,
+    without_alarms: WithoutAlarms = False,
 ) -> Exit:
     """Copy all documents of a space from a restored node into a new space of a running cluster.
 
-    The new space gets the code that the original had at the restored point in time. The copies have no asks or flows, and
-    alarms only with --with-alarms.
+    The new space gets the code that the original had at the restored point in time. The copies have no asks or flows.
 
-    Documents that already exist in the target space are left unchanged, so you can repeat the command after an interruption. To
-    put documents back under their own keys, use `moot space restore`.
+    Existing documents are left unchanged, so you can repeat an interrupted command. To put documents back under their own keys,
+    use `moot space restore`.
 
     Exit codes: 0 all documents were copied. 1 some were skipped (the reasons are printed). 2 not a node's data directory. 3 no
     node is reachable. 4 the target space has different code, nothing changed. 5 outcome unknown: retry.
@@ -76,7 +76,9 @@ def fork(
     """
     checked_space(name)
     checked_space(to)
-    count, results = run(_fork_space(access_to_node(restored), cluster, name, to, with_alarms=with_alarms))
+    check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
+    access = access_to_node(restored)
+    count, results = run(_fork_space(access, cluster, name, to, with_alarms=with_alarms, without_alarms=without_alarms))
     left_out = {key: result.cause for key, result in results.items() if result.outcome == "failed"}
     alarms_left = sum(result.alarms_left for result in results.values())
     if_json({"space": name, "to": to, "documents": count, "left_out": left_out, "alarms_left": alarms_left})
@@ -88,7 +90,7 @@ def fork(
 
 
 async def _fork_space(
-    access: NamedCluster, cluster: Cluster, name: str, to: str, *, with_alarms: bool
+    access: NamedCluster, cluster: Cluster, name: str, to: str, *, with_alarms: bool, without_alarms: bool
 ) -> tuple[int, dict[str, Result]]:
     """Return the number of documents in the restored space, and the result for each one that the target space lacked."""
     results: dict[str, Result] = {}
@@ -96,7 +98,7 @@ async def _fork_space(
         codes = await _create_target_space(past, present, name, to)
         existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
-        restorer = Restorer(present.admin, with_alarms=with_alarms)
+        restorer = Restorer(present.admin, with_alarms=with_alarms, without_alarms=without_alarms)
 
         async def copy(key: str) -> None:
             results[key] = await _copy_document(past, restorer, name, to, key, codes)

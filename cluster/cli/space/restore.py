@@ -14,7 +14,7 @@ import typer
 
 from cluster.cli.backup.commands import moment_ms
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, open_client
-from cluster.cli.doc.fork import WithAlarms, say_alarms_left, snapshot_at
+from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, snapshot_at
 from cluster.cli.doc.history import warn
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
@@ -58,6 +58,7 @@ def restore(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Check each document without changing it.")] = False,
     who: AsPrincipal = "",
     with_alarms: WithAlarms = False,
+    without_alarms: WithoutAlarms = False,
 ) -> Exit:
     """Put the documents of a space back to their state at an earlier time.
 
@@ -67,8 +68,7 @@ def restore(
     With --at, the states come from the documents' histories, and a deleted document is created again only if --key names it.
     With --from, they come from an archive, and all deleted documents are created again.
 
-    To resume after an interruption or a failure, repeat the command with the same --log. It skips the documents that are done,
-    so the writes that they have received since are preserved.
+    To resume, repeat the command with the same --log. Documents that are done are skipped, and keep their newer writes.
 
     Exit codes: 0 success. 1 some documents failed (the causes are printed). 2 invalid usage. 3 no node is reachable. 4 the
     request was rejected. 5 outcome unknown: run it again.
@@ -76,6 +76,7 @@ def restore(
     Example: moot space restore ledger --at '2026-12-21 18:30' --reason "version 2 was wrong" --log restore.jsonl
     """
     checked_space(name)
+    check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
     if bool(at) == (restored is not None):
         raise WrongUsage("exactly one of --at and --from is required", state="nothing was sent")
     if prefix and keys:
@@ -97,7 +98,7 @@ def restore(
 
             source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.routes, at_ms)
             remaining = sorted(each for each in documents if str(each) not in results.done)
-            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms)
+            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms)
             await restorer.put_back_all(remaining, source, results.add)
 
     try:

@@ -3,7 +3,8 @@
 Pending work is left behind, because its effects have happened or still will in the original. An operator may opt in to alarms.
 
 Invariant: a copy revives no expired role. A class with `@on.identify` ends its roles with alarms, so its state is accepted only
-together with them, and only if none is overdue.
+together with them, and only if none is overdue. The code does not tell which alarms end a role: one may merely advance a clock
+that a policy reads. An operator who knows better has the alarms removed before this check.
 """
 
 from __future__ import annotations
@@ -73,7 +74,11 @@ def check_roles(program: Program, state: bytes, now_ms: int, *, with_alarms: boo
 
     alarms = alarms_in(state)
     if alarms and not with_alarms:
-        raise InvalidRequest("the state has alarms, which may end the roles that @on.identify granted; add --with-alarms")
+        handlers = ", ".join(sorted({alarm.handler for alarm in alarms.values()}))
+        raise InvalidRequest(
+            f"the state has alarms ({handlers}), which may end the roles that @on.identify granted; add --with-alarms, or "
+            "--without-alarms if they end none (in a request: `without_alarms`)"
+        )
     for id, alarm in alarms.items():
         if not alarm.every and alarm.due < now_ms - LATE_MS_MAX:
             raise InvalidRequest(f"the alarm {id} is overdue, and may end a role; check this machine's clock, and try again")

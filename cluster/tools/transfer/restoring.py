@@ -105,6 +105,7 @@ class Restorer:
     reason: recorded in the history of each existing document that changes.
     thaw: whether to unfreeze the documents too.
     with_alarms: whether the snapshots' alarms replace those of the documents.
+    without_alarms: whether to leave them behind even if the class has @on.identify.
     """
 
     admin: Admin
@@ -113,6 +114,7 @@ class Restorer:
     dry_run: bool = False
     entropy: Callable[[int], bytes] = os.urandom
     with_alarms: bool = False
+    without_alarms: bool = False
     wall_s: Callable[[], float] = time.time
     _alarms_confirmed: bool = False
     _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
@@ -121,7 +123,7 @@ class Restorer:
     async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
         left = self._alarms_left(snapshot, {})
-        snapshot = await self._end_expired_roles(target, snapshot)
+        snapshot = await self._settle_alarms(target, snapshot)
         fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
         try:
             position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
@@ -201,7 +203,7 @@ class Restorer:
             renames = await self._renames(target.space, snapshot.code_hash, current.code_hash)
             state, kept = carry_over(program, target, state, await self._program(snapshot), renames)
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
-        snapshot = await self._end_expired_roles(target, snapshot)
+        snapshot = await self._settle_alarms(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
         changes_alarms = self.with_alarms and alarms_in(snapshot.state) != alarms_in(current.state)
         if not (patch or changes_alarms or self.thaw):
@@ -226,6 +228,12 @@ class Restorer:
             return 0
         alarms = alarms_in(snapshot.state)
         return sum(not _is_same(alarm, pending.get(id)) for id, alarm in alarms.items())
+
+    async def _settle_alarms(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
+        """Return a snapshot with the alarms that the leader should see."""
+        if self.without_alarms:  # the field of the request would not pass an older node or router
+            return snapshot._replace(state=disarm(snapshot.state))
+        return await self._end_expired_roles(target, snapshot)
 
     async def _end_expired_roles(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
         """Run the overdue alarms of a class with @on.identify. In the cluster, viewers would see the state before they fire."""

@@ -8,6 +8,7 @@ import json
 import pytest
 
 from cluster.cli.doc import repair
+from cluster.documents.execution.copied_state import alarms_in
 from cluster.foundation.command_errors import Exit
 from cluster.replay.timeline import at
 from cluster.simulate.importing import load
@@ -73,6 +74,7 @@ def cluster(monkeypatch, tmp_path):
         ("repair timer/a --patch [, --reason r", "the patch is not a JSON array of operations: "),
         ("fork timer/a --output a.json --with-alarms", "--with-alarms requires --to, and excludes --as"),
         ("fork timer/a --to timer/b --as ann@acme --with-alarms", "--with-alarms requires --to, and excludes --as"),
+        ("fork timer/a --to timer/b --with-alarms --without-alarms", "--with-alarms and --without-alarms are mutually"),
     ],
 )
 def test_contradictory_or_malformed_options_are_refused(cluster, words, message):
@@ -127,3 +129,14 @@ def test_a_view_is_not_forked_without_the_alarms_that_may_end_its_roles(cluster)
     done = cluster.moot("doc fork timer.json --to timer/b --at 2 --as ann@acme")
     assert (done.code, cluster.asked("RestoreDocument")) == (Exit.USAGE, [])
     assert "may end the roles that @on.identify granted" in done.err
+    assert "--without-alarms" in done.err
+
+
+@pytest.mark.parametrize("options", ["", "--as ann@acme"])
+def test_a_fork_without_alarms_sends_none(cluster, options):
+    history = history_of(TIMER + IDENTIFY, cluster.folder)
+    (cluster.folder / "timer.json").write_text(json.dumps(history))
+    done = cluster.moot(f"doc fork timer.json --to timer/b --at 2 --without-alarms {options}")
+    assert done.code == Exit.DONE, done.err
+    (request,) = cluster.asked("RestoreDocument")
+    assert alarms_in(request.state) == {}

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import nullcontext
+from dataclasses import asdict
 from functools import partial
 
 import msgspec
@@ -222,6 +223,40 @@ async def test_an_expired_role_is_never_revived(team, target, is_redeployed):
     assert (await team.snapshot(target)).position == result.position, "no alarm ran after the command"
     assert await team.view(target) == {"rung": ["begun"], "leads": {}, "runs": 1}
     assert team.replays(target)
+
+
+@each_target
+async def test_alarms_that_end_no_role_can_be_left_behind(team, target):
+    await team.send("set", word="digest", ms=MINUTE_MS)
+    snapshot = await team.snapshot()
+    await team.identify()
+    with pytest.raises(InvalidRequest, match="--without-alarms"):
+        await team.put_back(target, snapshot)
+
+    result = await team.put_back(target, snapshot, without_alarms=True)
+    assert result.alarms_left == (target == B)
+    assert (await team.view(target))["runs"] == 0
+    assert alarms_in((await team.snapshot(target)).state) == (alarms_in(snapshot.state) if target == A else {})
+    assert team.replays(target)
+
+
+@pytest.mark.parametrize(("method", "target"), [("ForkDocument", B), ("RestoreDocument", B), ("RestoreDocument", A)])
+async def test_a_request_can_leave_the_alarms_behind(team, method, target):
+    await team.send("set", word="digest", ms=MINUTE_MS)
+    snapshot = await team.snapshot()
+    team.wait(2 * MINUTE_MS)
+    request = {"document": target._asdict(), "code_hash": snapshot.code_hash, "state": snapshot.state}
+    request |= {"source": str(A), "position": asdict(snapshot.position)}
+    if method == "RestoreDocument":
+        request |= {"create": target == B, "reason": "test", "idempotency_key": bytes(16)}
+        with pytest.raises(InvalidRequest, match="mutually exclusive"):
+            await team.admin(method, with_alarms=True, without_alarms=True, **request)
+    with pytest.raises(InvalidRequest, match="`without_alarms`"):
+        await team.admin(method, **request)
+
+    await team.admin(method, without_alarms=True, **request)
+    team.wait(2 * MINUTE_MS)
+    assert (await team.view(target))["rung"] == ["begun"]
 
 
 @each_target
