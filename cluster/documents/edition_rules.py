@@ -405,7 +405,7 @@ GRPC_NAMES: Final = 8
 SHARED_TUPLES: Final = 8
 """With a pin, a schema that repeats over 4,096 items of nested tuples describes each tuple once, however shallow they are."""
 TYPE_SIZE_LIMIT: Final = 8
-"""With a pin, a new deployment is rejected if its aliases, named tuples and defaults expand to too many parts."""
+"""With a pin, the aliases, named tuples and defaults of a new deployment may expand to a sixteenth as many parts."""
 UNMETERED_DEFAULTS_LIMIT: Final = 8
 """With a pin, the defaults in an answer, an HTTP body, a repair or an edited state have the limits of those in a message.
 

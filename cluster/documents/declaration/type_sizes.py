@@ -12,16 +12,26 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+from cluster.documents.edition_rules import TYPE_SIZE_LIMIT
 from cluster.documents.source import children, class_name, walk
 
 EXPANDED_TYPES_MAX: Final = 2**18
 """Per bundle. Loading that many takes seconds."""
+EARLIER_TYPES_MAX: Final = 2**22
+"""The limit before edition 0.8. Earlier releases had none, but loading more would block a node for about a minute."""
 _VALUES_PER_PART: Final = 64
 """The values of a `Literal` are never expanded, but each use hashes and lists them."""
 _NAME: Final = re.compile(r"[^\W\d]\w*")
 
 
-def find_oversized_types(trees: Mapping[str, ast.Module]) -> tuple[str, int] | None:
+def limit_of(semantics: int) -> int:
+    """Return the number of parts that a bundle of this runtime version may expand to."""
+    if semantics >= TYPE_SIZE_LIMIT:
+        return EXPANDED_TYPES_MAX
+    return EARLIER_TYPES_MAX
+
+
+def find_oversized_types(trees: Mapping[str, ast.Module], parts_max: int = EXPANDED_TYPES_MAX) -> tuple[str, int] | None:
     """Return the path and line at which the limit is exceeded, if any. `trees` has the modules by path."""
     definitions = {name: parts for tree in trees.values() for name, parts in _definitions_in(tree)}
     sizes: dict[str, int] = {}
@@ -29,7 +39,7 @@ def find_oversized_types(trees: Mapping[str, ast.Module]) -> tuple[str, int] | N
     for path, tree in trees.items():
         for line, names in _uses_in(tree):
             total += sum(_size_of(name, definitions, sizes) for name in names if name in definitions)
-            if total > EXPANDED_TYPES_MAX:
+            if total > parts_max:
                 return path, line
     return None
 

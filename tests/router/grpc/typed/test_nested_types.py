@@ -111,9 +111,10 @@ def test_shared_tuples_are_alike_on_the_wire(load, monkeypatch, level):
 
 
 @pytest.mark.parametrize("level", [*DOUBLING.values(), DEFAULTS], ids=[*DOUBLING, "defaults"])
-def test_an_exponential_type_is_rejected_before_it_is_built(load, level):
-    with pytest.raises(InvalidBundle, match=r"pages\.py:\d+: annotation: .* expand to more than 262,144 parts"):
-        load(nested(level, 18))
+@pytest.mark.parametrize(("format", "depth", "limit"), [(8, 18, "262,144"), (7, 22, "4,194,304"), (None, 22, "4,194,304")])
+def test_an_exponential_type_is_rejected_before_it_is_built(load, level, format, depth, limit):
+    with pytest.raises(InvalidBundle, match=rf"pages\.py:\d+: annotation: .* expand to more than {limit} parts"):
+        load(nested(level, depth), format)
 
 
 def test_the_limit_counts_each_type_once_per_use_and_spares_deployed_code(load, monkeypatch):
@@ -129,7 +130,7 @@ def test_the_limit_counts_each_type_once_per_use_and_spares_deployed_code(load, 
 
 
 @pytest.mark.parametrize("format", [None, 7])
-def test_the_limit_does_not_apply_before_edition_8(load, monkeypatch, format):
+def test_the_lower_limit_does_not_apply_before_edition_8(load, monkeypatch, format):
     monkeypatch.setattr(type_sizes, "EXPANDED_TYPES_MAX", 1)
     assert load(nested(DOUBLING["alias"], 3), format).schema()["fields"]
 
