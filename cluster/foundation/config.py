@@ -791,8 +791,8 @@ class NodeConfig:
     principal_operations_per_second: int = _setting(
         MAY_DIFFER,
         Range(0, 1 << 30),
-        "The maximum number of operations per second that one principal can send to this node. Set it to at most a third of the "
-        "node's maximum throughput, so that one client cannot starve the others. `moot bench flood` finds a limit "
+        "The maximum number of operations per second that one principal can send to this node. Set it to at most a third of "
+        "the node's maximum throughput, so that one client cannot starve the others. `moot bench flood` finds a limit "
         "for your machines. In a secure cluster, 0 means 5,000. In a plain cluster, 0 means no limit, because principals are "
         "not authenticated there.",
         default=0,

@@ -70,6 +70,7 @@ ALLOWED = {
         "documents.handlers.flows.values": "variables of flows, which stay in the state",
         "documents.sent_values": "values that clients, workers and tests send",
         "documents.wasm": "what the document's own module reads",
+        "replay.later_writes": "compares the values of an operator's history, and returns none of them",
         "replay.altered_values": "operators' tools",
         "shard.removed_fields": "defaults in the code",
     },

@@ -134,7 +134,8 @@ def test_a_field_that_a_rollback_did_not_rename_back_is_recovered(notes):
     """Before log version 8, a rollback undid no renames. Here, `name` should have taken the value of `label`."""
     notes.upgrade("label", "title", "name")
     renamed = notes.simulation.history()["commands"][-1]["code_hash"]
-    notes.simulation.deploy(notes.define(code(3, "name", "title") + DISCARD + '    label: str = field.public("")\n').Notes)
+    source = code(3, "name", "title") + HANDLERS.format("name", "title") + '    label: str = field.public("")\n'
+    notes.simulation.deploy(notes.define(source).Notes)
     notes.ann.touch()
 
     def renames_of(before, after):

@@ -43,8 +43,12 @@ def doubled(bundle):
     return edited(bundle, lambda source: source.replace(b"Given(self.name, ", b"Given(self.name, 2 * "))
 
 
+def replica_of(world):
+    return world.leader("k0", "score").core.replicas[world.shard_of("k0", "score")]
+
+
 def cache_of(world):
-    return world.leader("k0", "score").core.replicas[world.shard_of("k0", "score")].cache
+    return replica_of(world).cache
 
 
 def codes(world):
@@ -83,13 +87,13 @@ def test_idle_documents_are_upgraded_exactly_if_their_exports_change(seed):
 def test_totals_survive_unrelated_changes_and_their_rollback():
     world, client = started(shards=1, nodes=1)
     total(world, client)
-    state = cache_of(world).totals._by_space["score"]
+    state = replica_of(world).reader.totals._by_space["score"]
     for more, change in enumerate(UNRELATED_CHANGES, 1):
         client.deploy("score", change(CODE))
         put(client, "k0", 1 + more)
         assert client.decide("rollback", space="score", returns=True).failure is None
         assert total(world, client) == TOTAL + more
-    assert cache_of(world).totals._by_space["score"] is state
+    assert replica_of(world).reader.totals._by_space["score"] is state
 
 
 def test_an_unrelated_change_completes_a_partial_rollout():
