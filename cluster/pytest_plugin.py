@@ -220,7 +220,7 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the log of each simulated document to the report of a failed test."""
     if call.excinfo is not None and HOME not in item.path.parents:
-        for name in [name for name in sys.modules if name.startswith(f"{PACKAGE}.")]:
+        for name in [name for name in list(sys.modules) if name.startswith(f"{PACKAGE}.")]:
             vars(sys.modules[name]).setdefault("__tracebackhide__", True)  # show only the author's frames
     report = yield
     if report.failed and call.when in ("call", "teardown"):

@@ -86,10 +86,8 @@ def load(path: Path, files: Iterable[Path] | None = None) -> Project:
 
 def forget(path: Path) -> None:
     """Unload a project's modules, so that `load` imports them again."""
-    root = _root(path)
-    # Iterate over a copy, because garbage collection may unload old bundles during the loop.
-    for name, module in sys.modules.copy().items():
-        if _is_below(module, root) and name.partition(".")[0] not in _OWN_NAMES:
+    for name in _modules_below(_root(path)):
+        if name.partition(".")[0] not in _OWN_NAMES:
             del sys.modules[name]
     invalidate_caches()
 
@@ -139,6 +137,13 @@ def _from_file(name: str, file: Path) -> ModuleType:
     return module
 
 
+def _modules_below(root: Path) -> dict[str, ModuleType]:
+    """Return the loaded modules of a project, by name."""
+    # A garbage collection may unload old bundles at any allocation. In Python 3.11, that can even corrupt `sys.modules.copy()`.
+    loaded = {name: sys.modules.get(name) for name in list(sys.modules)}
+    return {name: module for name, module in loaded.items() if module is not None and _is_below(module, root)}
+
+
 def _is_below(module: ModuleType, root: Path) -> bool:
     """Return whether a module is one of a project's own, unlike those in a virtual environment inside the project."""
     file = getattr(module, "__file__", None)
@@ -150,7 +155,7 @@ def _is_below(module: ModuleType, root: Path) -> bool:
 def _spaces(root: Path) -> Iterator[str]:
     """Yield the spaces of the document classes that were imported from a directory."""
     found: dict[str, None] = {}
-    for module in [module for module in sys.modules.copy().values() if _is_below(module, root)]:
+    for module in _modules_below(root).values():
         for value in list(vars(module).values()):
             if isinstance(value, type) and issubclass(value, Document) and value.__module__ == module.__name__:
                 try:

@@ -66,7 +66,7 @@ class _Reduced(int):
 
 def _replace(changes):
     """Replace constants in the modules that define or import them."""
-    modules = [vars(module) for name, module in sys.modules.items() if name.startswith("cluster.")]
+    modules = [vars(sys.modules[name]) for name in list(sys.modules) if name.startswith("cluster.")]
     for name, old, new in changes:
         for module in modules:
             if module.get(name) is old:

@@ -104,7 +104,7 @@ def kiosk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     (package / "outside" / "bank.py").write_text(WORKERS.format(package="kiosk"))
     monkeypatch.setattr(sys, "meta_path", [BundleFinder(package), *sys.meta_path])
     yield
-    for name in [name for name in sys.modules if name.partition(".")[0] == "kiosk"]:
+    for name in [name for name in list(sys.modules) if name.partition(".")[0] == "kiosk"]:
         del sys.modules[name]
 
 

@@ -424,7 +424,7 @@ def test_a_package_is_deployed_whole_when_its_modules_import_each_other(
     assert alice.ask(name="tea") == 3
     with pytest.raises(sys.modules["shop_of_a_test.prices"].TooDear):
         alice.ask(name="champagne")
-    for name in [name for name in sys.modules if name.startswith("shop_of_a_test")]:
+    for name in [name for name in list(sys.modules) if name.startswith("shop_of_a_test")]:
         del sys.modules[name]
 
 

@@ -91,6 +91,10 @@ class ManifestModule:
         sys.modules[self.module.__name__] = self.module
         linecache.cache[self.filename] = (len(text), None, text.splitlines(keepends=True), self.filename)
 
+    def executed(self) -> list[ModuleType]:
+        """See BundleModules."""
+        return [self.module]
+
     def line_of(self, manifest_path: ManifestPath) -> int:
         """Return the line number of a member in the manifest."""
         at = 0
