@@ -8,6 +8,7 @@ import signal
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain, zip_longest
 
 import pytest
@@ -37,11 +38,32 @@ pytest.register_assert_rewrite(
     "tests.simulate.lifetimes",
 )
 
-COMPUTE = ("tests/compatibility/", "tests/documents/portability/", "tests/chaos/")
+COMPUTE = (
+    "compatibility",
+    "documents/portability",
+    "documents/prices",
+    "leaks",
+    "operations",
+    "round_trips",
+    "queries",
+    "chaos",
+)
 """The folders with the longest files among those that keep a core busy."""
-_WAIT = ("smoke", "end_to_end", "manual", "cli", "tools", "harness", "node", "simulate", "upgrade", "foreign")
-WAIT = tuple(f"tests/{name}" for name in _WAIT)
-"""Suites that mostly wait for processes, sockets and disks, the longest first. Some of their files take half a minute."""
+WAIT = (
+    "deploy",
+    "smoke",
+    "editors",
+    "manual",
+    "node/membership",
+    "upgrade",
+    "end_to_end",
+    "node/transport",
+    "cli",
+    "tools",
+    "foreign",
+    "harness",
+)
+"""The folders that mostly wait for processes, sockets and disks, those with the longest files first."""
 YOUNG_OBJECTS_MAX = 20_000
 """The allocations between two garbage collections. With Python's default, a test's live objects are scanned many times."""
 
@@ -98,19 +120,22 @@ def suite_of(node: str) -> str:
     return "/".join(node.partition("::")[0].split("/")[:2])
 
 
+def rank_in(folders: tuple[str, ...], file: str) -> int:
+    """The index of the folder that has a file, or the number of folders if none has it."""
+    return next((index for index, folder in enumerate(folders) if file.startswith(f"tests/{folder}/")), len(folders))
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Workers take one file after the other. Long ones come first, so that all workers end together, and those that compute
-    beside those that wait.
+    """Workers take one file after the other. Long ones come first, so that all workers end together. Those that wait run
+    beside those that compute, and none is left for the end, when it would leave the cores idle.
     """
     files: defaultdict[str, list[pytest.Item]] = defaultdict(list)
     if "PYTEST_XDIST_WORKER" in os.environ:
         items.sort(key=lambda item: item.path)  # they have collected the same tests in different orders
     for item in items:
         files[item.nodeid.partition("::")[0]].append(item)
-    waiting = sorted((name for name in files if suite_of(name) in WAIT), key=lambda name: WAIT.index(suite_of(name)))
-    computing = sorted(
-        files.keys() - set(waiting), key=lambda name: ([not name.startswith(each) for each in COMPUTE], -len(files[name]), name)
-    )
+    waiting = sorted((name for name in files if rank_in(WAIT, name) < len(WAIT)), key=partial(rank_in, WAIT))
+    computing = sorted(files.keys() - set(waiting), key=lambda name: (rank_in(COMPUTE, name), -len(files[name]), name))
     beside = chain.from_iterable(zip_longest(computing, waiting, fillvalue=""))
     items[:] = chain.from_iterable(files[name] for name in beside if name)
 
