@@ -135,10 +135,10 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
     say("it shows the document `main`; to select another, add &key=NAME", "dim")
     if node.pin_advice:
         say(node.pin_advice, "dim")
+    for host in node.hosts():
+        say(f"your own page, as at a host name: http://{host}:{port}/?as=alice")
     for page in node.pages():
         say(f"your own page is at {site}{page}?as=alice")
-    for host in node.hosts():
-        say(f"if it is written for a host name, open http://{host}:{port}/?as=alice")
 
     def print_output(text: str) -> None:
         if wants_json():

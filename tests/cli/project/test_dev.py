@@ -9,7 +9,7 @@ from cluster.tools.devserver.server import DevelopmentServer
 from tests.tools.devserver.login_pages import CLICKS
 
 
-async def test_the_url_with_a_host_name_comes_last_and_in_other_words(monkeypatch, capsys):
+async def test_the_url_with_a_host_name_comes_first_and_in_other_words(monkeypatch, capsys):
     async def close(server, listening):
         listening.close()
 
@@ -23,4 +23,4 @@ async def test_the_url_with_a_host_name_comes_last_and_in_other_words(monkeypatc
     (port,) = ports
     own = f"http://127.0.0.1:{port}/clicks/main/?as=alice"
     assert re.findall(r"your own page is at\s+(\S+)", printed) == [own]
-    assert re.findall(r"http://\S+", printed)[1:] == [own, f"http://clicks.localhost:{port}/?as=alice"]
+    assert re.findall(r"http://\S+", printed)[1:] == [f"http://clicks.localhost:{port}/?as=alice", own]
