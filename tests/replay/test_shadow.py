@@ -18,6 +18,7 @@ from cluster.documents.handlers.connections import connection_payload
 from cluster.documents.handlers.outbox import DeliveryResult
 from cluster.documents.runtime import DELETE_CHANNEL, SENT_CHANNEL, UPGRADE_CHANNEL, Code, Instance, Invocation
 from cluster.errors import InvalidRequest
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.ids import DocumentId, Principal
 from cluster.replay.shadow import DIFFERENCES_MAX, PastCommand, ShadowResult, shadow
 from cluster.shard.model.document import LiveDocument
@@ -437,3 +438,28 @@ class Library(Aggregate, source=Book.pages):
 
 def test_a_changed_contribution_to_an_aggregate_is_reported() -> None:
     assert told(Lived(TOTALS).under(TOTALS.replace("100", "200"))) == [("1.1", "aggregate", "pages", "100", "200")]
+
+
+LOBBY = """# moot: edition = "0.8"
+from moot import Command, Document, Identity, anyone, field, on
+
+class Lobby(Document, version=1):
+    gate = anyone
+    logins: int = field.private(0)
+
+    @on.identify
+    def identified(self, ctx: Command, user: Identity) -> None:
+        self.logins += 1
+"""
+
+
+def test_claims_that_were_accepted_before_a_history_begins_are_skipped_by_both_code_versions() -> None:
+    lived = Lived(LOBBY)
+    claims = encode_claims("", [], 1_000, 9_000)
+    lived.keep("send", IDENTIFY_CHANNEL, claims, ALICE, 1_000)
+    lived.thawed()
+    for who in (ALICE, BOB):
+        lived.keep("send", IDENTIFY_CHANNEL, claims, who, 1_000)
+    other = LOBBY.replace("version=1", "version=2")
+    assert told(lived.under(other)) == []
+    assert [each[1:] for each in told(lived.under(other.replace("+= 1", "+= 2")))] == [("effect", "logins", "2", "3")]

@@ -79,5 +79,12 @@ def forget(root: StateRoot) -> None:
         root.take(IDENTITIES_FIELD, root.type_of(IDENTITIES_FIELD).admit({}))
 
 
+def copy_claims(source: StateRoot, target: StateRoot) -> None:
+    """Give a state the claims of another, if both have the field. Like `forget`, this is an untracked write."""
+    if source.is_set(IDENTITIES_FIELD) and target.is_set(IDENTITIES_FIELD):
+        known: Dict[str, Accepted] = source.get(IDENTITIES_FIELD)
+        target.take(IDENTITIES_FIELD, target.type_of(IDENTITIES_FIELD).admit(dict(known.items())))
+
+
 def _digest(data: bytes) -> str:
     return blake2b(data, digest_size=12).hexdigest()

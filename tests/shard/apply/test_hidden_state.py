@@ -4,6 +4,7 @@ import ast
 import re
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -25,6 +26,7 @@ from cluster.documents.runtime import (
 )
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.ids import DocumentId, Principal
+from cluster.replay.shadow import PastCommand, shadow
 from cluster.shard.apply import erasures, forks, repairs
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
@@ -211,3 +213,44 @@ def test_each_tool_does_what_the_table_says(states, column):
         # The class has @on.identify, so it needs the option. test_restored_alarms.py covers the default.
         cell = "Copied" if "--with-alarms" in row[column] else row[column]
         assert content(result, name) == outcomes[cell], name
+
+
+@pytest.fixture(scope="module")
+def history():
+    """The program, and the commands that fill every hidden field of one document."""
+    kinds = {"": "create", ANSWER_CHANNEL: "answer", CONNECT_CHANNEL: "connect", LINK_CHANNEL: "link"}
+    stage = Stage(SOURCE)
+    commands = []
+
+    def logged(apply):
+        def apply_and_log(call):
+            outcome = apply(call)
+            given = (call.channel, call.payload, call.sender, call.now_ms, call.seed, 1, stage.index)
+            commands.append(PastCommand(kinds.get(call.channel, "send"), *given, outcome.code.name, stage.program.code_hash))
+            return outcome
+
+        return apply_and_log
+
+    real = stage.instance
+    stage.instance = SimpleNamespace(
+        run=logged(real.run), fire=logged(real.fire), expect=real.expect, pending=real.pending, links=real.links
+    )
+    stage.create()
+    add_to_every_field(stage, "earlier")
+    assert all(content(real.dump(), name) for name in IN_STATE)
+    return stage.program, commands
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "differences"),
+    [
+        ("return 1", "return 1 + 0", set()),
+        ("ctx.after(DAY,", "ctx.after(2 * DAY,", {("effect", "pending alarms")}),
+        ("Identity) -> None:\n        pass", "Identity) -> None:\n        1 / 0", {("outcome", "an identification")}),
+    ],
+    ids=["harmless", "later alarm", "claims denied"],
+)
+def test_a_deployment_check_reports_only_what_the_code_changes(history, old, new, differences):
+    program, commands = history
+    found = shadow(DOCUMENT, commands, {program.code_hash: program}, loaded(SOURCE.replace(old, new)))
+    assert {(each.what, each.where) for each in found.differences} == differences
