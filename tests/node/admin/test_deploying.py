@@ -11,11 +11,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from cluster.client import connect
 from cluster.documents.deploy import analysis, bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import CodeMissing, InvalidBundle, PermissionDenied
+from cluster.foundation.access import on_behalf_of
 from cluster.node import code_analysis
 from cluster.node.admin.spaces import deployments
 from cluster.simulate.node import SimulatedNode
@@ -51,7 +53,7 @@ async def test_deploying_to_the_space_of_another_project_reports_the_conflict() 
     for space in ("note", "note2"):
         node.deploy(space, bundle.from_source(FIRST, name="note").encode())
     context: Any = SimpleNamespace(core=node.core)
-    space = node.core.metadata.space("note")
+    space = structs.replace(node.core.metadata.space("note"), deployed_by=str(on_behalf_of("n1@node")))
     newest = node.core.programs.get(space.code_hash)
 
     async def refused(name: str) -> str:
@@ -61,7 +63,7 @@ async def test_deploying_to_the_space_of_another_project_reports_the_conflict() 
         return error.value.message
 
     assert (await refused("note")).endswith("; write version=2")
-    other = f" if todo:Note should replace note:Note, which {space.deployed_by} deployed there; otherwise"
+    other = " if todo:Note should replace note:Note, which n1@node deployed there; otherwise"
     assert (await refused("todo")).endswith(f"write version=2{other} deploy it under another name, such as note3")
 
 
