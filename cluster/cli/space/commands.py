@@ -108,11 +108,28 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     for aggregate, measures in schema.get("aggregates", {}).items():
         say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=f"moot space aggregate {name} {aggregate}")
     for index, ordered_by in schema.get("indexes", {}).items():
-        say(f"\nindex {index}: {', '.join((*ordered_by, 'key'))}", hint=f"moot space find {name} {index}")
+        _print_index(name, index, ordered_by, schema.get("indexOptions", {}).get(index, {}))
     for measure, scope in schema.get("scopedMeasures", {}).items():
         say(f"\nmeasure {measure}: for each {scope}", hint=f"moot space aggregate {name} {measure} {scope}=KEY")
     for refusal, description in schema.get("refusals", {}).items():
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
+
+
+def _print_index(space: str, index: str, ordered_by: list[str], options: dict[str, Any]) -> None:
+    """Print the fields and options of an index, and a command that queries it."""
+    parts = [", ".join((*ordered_by, "key"))]
+    query = f"moot space find {space} {index}"
+    if scope := options.get("scope"):
+        parts.append(f"for each {scope}")
+        query += f" {scope}=KEY"
+    if words := options.get("words"):
+        parts.append(f"words in {words}")
+        query += f" {words}=WORDS"
+    if options.get("ranked"):
+        parts.append("best matches first")
+    if tags := options.get("tags"):
+        parts.append(f"tags in {tags}")
+    say(f"\nindex {index}: {'; '.join(parts)}", hint=query)
 
 
 async def _fetch_space(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:

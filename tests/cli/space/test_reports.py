@@ -16,6 +16,8 @@ from cluster.foundation.command_errors import Exit
 from cluster.replay.shadow import ShadowResult
 from cluster.tools.local.connections import by_name
 from tests.cli.stub_cluster import StubCluster, lines_of
+from tests.documents.conftest import loaded
+from tests.documents.views import searched_notes
 
 CHAT = {
     "name": "chat",
@@ -59,6 +61,22 @@ def test_a_space_shows_its_versions_failed_upgrades_types_and_scoped_measures(cl
         'Mood "calm"',
         "measure Board.best: for each club moot space aggregate chat Board.best club=KEY",
     ]
+
+
+def test_a_space_shows_how_to_query_each_index(cluster):
+    source = searched_notes.SOURCE.replace("    rank: int\n", "    rank: int\n    team: str\n").replace("(0, []", "(0, '', []")
+    source = source.replace('of="members"', 'scope="team", allow=Note.is_member, ranked=True')
+    policy = "    @read.policy\n    def is_member(self, who: Principal) -> bool:\n        return True\n\n"
+    described = loaded(source.replace("    @read.export", f"{policy}    @read.export")).schema()
+    cluster.answers["GetSpace"] = {"space": CHAT, "schema": json.dumps(described).encode()}
+
+    assert [line for line in lines_of(cluster.moot("space show chat").out) if line.startswith("index")] == [
+        "index Notes.mine: rank, key; for each team; words in text; best matches first; tags in tags "
+        "moot space find chat Notes.mine team=KEY text=WORDS",
+        "index Notes.every: rank, key; words in text; tags in tags moot space find chat Notes.every text=WORDS",
+        "index Notes.plain: rank, key moot space find chat Notes.plain",
+    ]
+    assert cluster.moot("space show chat --json").json["schema"]["indexes"]["Notes.mine"] == ["rank"]
 
 
 def test_usage_lists_the_busiest_documents(cluster):
