@@ -159,6 +159,10 @@ def beginning(exported: dict[str, Any]) -> Position | None:
 
 
 def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDocument:
+    if erasure := exported.get("erased_at"):
+        erased_at = Position(erasure["epoch"], erasure["index"])
+        if Position(epoch, index) < erased_at:
+            return UnknownDocument(f"{exported['document']} has no such position: its history was erased at {erased_at}")
     start = beginning(exported)
     begins = "" if start is None else f": it begins at {start}"
     return UnknownDocument(f"{exported['document']} has no position {epoch}.{index} in this history{begins}")

@@ -435,6 +435,7 @@ async def export_from(
     if not record and all(_is_erasure(command_row(each)) for each in commands) and not (commands and inspected.deleted):
         first = Position(commands[-1].position.epoch + 1 if commands else 1, 1)
         return Export(Gap(first, position).error(target), position, warnings, ask)
+    erasures = [row["position"] for row in map(command_row, commands) if row["kind"] == "erase" and row["code"] == "OK"]
     commands = [each for each in commands if not _is_erasure(command_row(each))]
     if not record:
         commands = _skip_tombstone(commands, is_deleted=inspected.deleted)
@@ -447,6 +448,8 @@ async def export_from(
     starts_chain = bool(commands) and (commands[0].starts_chain or commands[0].position.epoch == epochs[0] == 1)
     whole = starts_chain and begins(command_row(commands[0]))
     exported = export_of(target, commands, await _bundles(ask, names), inspected, whole=whole, record=record)
+    if erasures:
+        exported["erased_at"] = erasures[-1]
     try:
         content, gaps = replayable(exported, *until)
     except HistoryGap as gap:

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.documents.deploy.bundle import from_source
+from cluster.errors import UnknownDocument
 from cluster.foundation.access import Grant, Role
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Kind
@@ -18,6 +19,7 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.node.core.config import CoreConfig
+from cluster.replay.timeline import at
 from cluster.replay.verify import replay
 from cluster.router.grpc.admin import from_dict, to_dict
 from cluster.shard import divergence, purging
@@ -344,6 +346,38 @@ def test_a_replica_with_a_corrupt_record_of_purges_is_not_offered_for_salvage() 
     assert isinstance(read_salvage(node.engine, SHARD, replica.raft.configuration), Unsalvageable)
 
 
+async def exported_note(node, bundle):
+    """The history of note/KEY, as the tools export it from this node."""
+    code = SimpleNamespace(run_long=at_once)
+    context: Any = SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochCache())
+
+    async def ask(method: str, **fields: Any) -> Any:
+        if method == "GetBundle":
+            return admin_pb2.GetBundleResponse(bundle=bundle.encode())
+        serve = documents.read_history if method == "ReadHistory" else documents.inspect_document
+        request = to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
+        return from_dict(getattr(admin_pb2, f"{method}Response"), await serve(context, request))
+
+    return (await export_from(ask, DocumentId("note", KEY))).unwrap()
+
+
+@pytest.mark.parametrize(("history", "created_again", "epoch"), [(False, False, 0), (False, True, 1), (True, False, 0)])
+async def test_going_back_to_an_erased_position_names_the_erasure(history, created_again, epoch):
+    world, client = feed_cluster.started(shards=1)
+    bundle = from_source("from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
+    client.deploy("note", bundle.encode())
+    client.result(Kind.CREATE, KEY, space="note")
+    client.insist(Kind.ERASE, KEY, "", {"reason": "asked", "history": history}, space="note")
+    if created_again:
+        client.result(Kind.CREATE, KEY, space="note")
+
+    exported = await exported_note(world.leader_of(SHARD), bundle)
+    with pytest.raises(UnknownDocument, match=r"has no such position: its history was erased at 1\.2$"):
+        at(exported, 1, epoch)
+    with pytest.raises(UnknownDocument, match=r"has no position 3\.1 in this history"):
+        at(exported, 1, 3)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [Kind.CREATE, Kind.IMPORT])
 async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: Kind) -> None:
@@ -357,15 +391,5 @@ async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: 
     await_purge(world)
     order = {"index": 7, "code": record.code_hash.hex(), "state": record.state} if kind is Kind.IMPORT else None
     assert client.insist(kind, KEY, "", order, space="note").epoch == 2
-    code = SimpleNamespace(run_long=at_once)
-    context: Any = SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochCache())
-
-    async def ask(method: str, **fields: Any) -> Any:
-        if method == "GetBundle":
-            return admin_pb2.GetBundleResponse(bundle=bundle.encode())
-        serve = documents.read_history if method == "ReadHistory" else documents.inspect_document
-        request = to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
-        return from_dict(getattr(admin_pb2, f"{method}Response"), await serve(context, request))
-
-    verdict = replay((await export_from(ask, DocumentId("note", KEY))).unwrap())
+    verdict = replay(await exported_note(node, bundle))
     assert (verdict.differences, verdict.chain) == ([], "verified")
