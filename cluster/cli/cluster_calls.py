@@ -36,7 +36,8 @@ AsPrincipal = Annotated[
     str,
     typer.Option(
         "--as",
-        help="Principal in a plain cluster. Default: your login @local. In a secure cluster, the token determines it.",
+        help="Principal to act as. Default: your login @local. A secure cluster accepts it only with a node's secrets, as with "
+        "--node-data, and the default is that node. Otherwise the token determines it.",
         metavar="AGENT@AUTHORITY",
         envvar="MOOT_PRINCIPAL",
     ),
