@@ -239,7 +239,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
             code = failed.code
         except ClusterError as error:
             failure = failure_of(error)
-            failure.next_step = _with_names(failure.next_step, options)
+            failure.next_step = _with_names(failure.next_step, options, error.message)
             if look and failure.code is Exit.UNKNOWN:
                 failure.next_step = f"check before you retry: {look.format(**options)}"
             report(failure, as_json)
@@ -288,13 +288,14 @@ def _forget_unwritten(stream: TextIO) -> None:
         os.close(nowhere)
 
 
-def _with_names(next_step: str, options: Mapping[str, object]) -> str:
+def _with_names(next_step: str, options: Mapping[str, object], message: str = "") -> str:
     """Replace SPACE/KEY, SPACE and NAME in a next step with the command's document, so that the step can be pasted.
 
-    Nothing is replaced if the command has two documents, as a fork does, because the error does not identify which one it
-    concerns.
+    If the command has two documents, as a fork does, the error's message must name exactly one of them.
     """
     named = [str(options[name]) for name in ("document", "source", "to", "like") if "/" in str(options.get(name))]
+    if len(named) > 1:
+        named = [document for document in dict.fromkeys(named) if document in message.split()]
     if len(named) != 1:
         return next_step
     (document,) = named

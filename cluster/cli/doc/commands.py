@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -11,9 +13,21 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
-from cluster.cli.output import changing, command, if_json, named_file, out, print_line, say, show_json, table, wants_json
+from cluster.cli.output import (
+    changing,
+    command,
+    failure_of,
+    if_json,
+    named_file,
+    out,
+    print_line,
+    say,
+    show_json,
+    table,
+    wants_json,
+)
 from cluster.client import Answer, Change, Client, Consistency
-from cluster.errors import DocumentExists
+from cluster.errors import DocumentExists, UnknownDocument
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.foundation.text_files import json_of, text_of
@@ -340,6 +354,17 @@ def list_(
         say("and more; --limit 0 lists all, --prefix narrows", "dim")
 
 
+@contextmanager
+def removing(target: DocumentId) -> Iterator[None]:
+    """Suggest checking the key if the document to remove is unknown. The usual next step would be to create it."""
+    try:
+        yield
+    except UnknownDocument as error:
+        failure = failure_of(error)
+        failure.next_step = f"check the key: moot doc list {target.space}"
+        raise failure from None
+
+
 @changing("moot doc read {document}")
 def delete(cluster: Cluster, document: Address, who: AsPrincipal = "") -> None:
     """Delete a document.
@@ -352,6 +377,7 @@ def delete(cluster: Cluster, document: Address, who: AsPrincipal = "") -> None:
     Example: moot doc delete chat/lobby --as alice@acme
     """
     target = document_of(document)
-    position = cluster.call(lambda client: client.delete(target.space, target.key), who)
+    with removing(target):
+        position = cluster.call(lambda client: client.delete(target.space, target.key), who)
     if_json({"document": str(target), "position": position_json(position), "deleted": True})
     say(f"{target} deleted at {position}")

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
-from cluster.cli.doc.commands import Address, position_json
+from cluster.cli.doc.commands import Address, position_json, removing
 from cluster.cli.output import changing, if_json, say
 from cluster.foundation.humanize import day, moment
 from cluster.ids import Position
@@ -40,7 +40,8 @@ def erase(
     """
     target = document_of(document)
     named = {"space": target.space, "key": target.key}
-    answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
+    with removing(target):
+        answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
 
     position = Position(answer.position.epoch, answer.position.index)
     disks = day(answer.disks_clear_ms)

@@ -7,8 +7,9 @@ import json
 
 import pytest
 
-from cluster.cli.doc import repair
+from cluster.cli.doc import fork, repair
 from cluster.documents.execution.copied_state import alarms_in
+from cluster.errors import DocumentExists
 from cluster.foundation.command_errors import Exit
 from cluster.replay.timeline import at
 from cluster.simulate.importing import load
@@ -140,3 +141,12 @@ def test_a_fork_without_alarms_sends_none(cluster, options):
     assert done.code == Exit.DONE, done.err
     (request,) = cluster.asked("RestoreDocument")
     assert alarms_in(request.state) == {}
+
+
+def test_a_fork_to_an_existing_document_names_it_in_the_next_step(cluster, history, monkeypatch):
+    monkeypatch.setattr(fork, "state_of", lambda *_: history)
+    (bundle,) = history["bundles"].values()
+    cluster.answers["GetBundle"] = {"bundle": base64.b64decode(bundle)}
+    cluster.answers["RestoreDocument"] = DocumentExists("timer/ab already exists")
+    done = cluster.moot("doc fork timer/a --to timer/ab --json")
+    assert done.json["error"]["next"] == "read it: moot doc read timer/ab"

@@ -1,4 +1,4 @@
-"""Tests that `moot doc erase` reports how long erased data remains on the disks and in the archive."""
+"""Tests that `moot doc erase` reports how long erased data remains on the disks and in the archive, and what it suggests."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from cluster.errors import UnknownDocument
 from cluster.shard.archive.names import DAY_MS
 from tests.cli.scripted import ScriptedNode, typed
+from tests.cli.stub_cluster import StubCluster
 
 
 @pytest.mark.parametrize(
@@ -32,3 +34,12 @@ async def test_erase_reports_when_the_last_copies_are_deleted(
     assert said in done.out, done.err
     (told,) = node.asked("EraseDocument")
     assert (told["document"], told["reason"], told["history"]) == ({"space": "chat", "key": "ann"}, "#12", False)
+
+
+@pytest.mark.parametrize("words", ["doc erase chat/typo --reason r", "doc delete chat/typo"])
+def test_removing_an_unknown_document_suggests_checking_its_key(monkeypatch, tmp_path, words):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.answers["EraseDocument"] = UnknownDocument("chat/typo was never created")
+    cluster.delete = lambda space, key: cluster.admin("EraseDocument")
+    error = cluster.moot(words, "--json").json["error"]
+    assert (error["reason"], error["next"]) == ("UNKNOWN_DOCUMENT", "check the key: moot doc list chat")
