@@ -4,6 +4,7 @@ Most cases run in both formats.
 """
 
 import json
+import re
 from textwrap import indent
 
 import pytest
@@ -21,6 +22,7 @@ from cluster.documents.state.values.blob import HASH_DIGITS, UPLOAD_DIGITS
 from cluster.documents.state.values.table import SentTableType
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import Stage, loaded
+from tests.documents.rule_cases import error_of
 
 IMPORTS = """from dataclasses import dataclass
 from datetime import timedelta
@@ -34,7 +36,6 @@ ROW = "class Row(Record):\n    n: int = field.private(0)\n"
 ALARM = "@on.alarm\ndef ring(self, ctx: Command, n: int) -> None: ...\n"
 ANSWER = "@on.answer\ndef got(self, ctx: Command, value: Maybe[int]) -> None: ...\n"
 ASK = "ctx.ask(ctx.sender, 1, self.got, timedelta({}))"
-ACCEPTED = "accepted"
 
 
 def source(members="", top="", bases="Document", gate=GATE, end=""):
@@ -52,83 +53,167 @@ def aggregate(measure, base="Aggregate"):
     return source(export, top, end=f"class Rows({base}, source=Stage.row):\n    {GATE}    every = measure.{measure}\n")
 
 
-def verdict(code, format):
+def findings(code, format):
+    """Return the reasons for which a format rejects the code, without their locations."""
     try:
         loaded(code, format=format)
     except InvalidBundle as error:
-        return error.message
-    return ACCEPTED
+        return [line.partition(": ")[2] for line in error.message.splitlines()]
+    return []
+
+
+def problems(code, format):
+    """Return the findings without their advice, and without the parser's message, which depends on the interpreter."""
+    return [re.split(r"; |(?<=invalid Python 3\.11): ", each)[0] for each in findings(code, format)]
 
 
 NEWLY_REJECTED = [
-    (rules.FROZEN_DEFAULTS, source(top="class Box:\n    def __call__(self, seen=iter([])): ..."), "module-mutable: Box"),
-    (rules.PRIVACY_CHECKS, source("n: ClassVar[int] = field.private(0)"), "would be ignored"),
-    (rules.DECLARATION_CHECKS, source(bases="Document, version=True"), "must be a positive integer"),
-    (rules.DECLARATION_CHECKS, source("owner: Principal"), "field owner has no default"),
-    (rules.DECLARATION_CHECKS, source("def __init__(self) -> None: ..."), "__init__ is never called"),
-    (rules.DECLARATION_CHECKS, source("rows: Table[Row] = field.public(key='n')", ROW), "see its row keys"),
-    (rules.DECLARATION_CHECKS, source(top=f"@dataclass(repr=False)\n{ROW}"), "remove @dataclass"),
-    (rules.DECLARATION_CHECKS, source(top=f"{ROW}    def __init__(self) -> None: ..."), "does not call super().__init__()"),
+    (
+        rules.FROZEN_DEFAULTS,
+        source(top="class Box:\n    def __call__(self, seen=iter([])): ..."),
+        "module-mutable: Box.__call__ is mutable and shared by all documents",
+    ),
+    (rules.PRIVACY_CHECKS, source("n: ClassVar[int] = field.private(0)"), "privacy: this visibility marker would be ignored"),
+    (
+        rules.DECLARATION_CHECKS,
+        source(bases="Document, version=True"),
+        "load: TypeError: version of Stage must be a positive integer",
+    ),
+    (
+        rules.DECLARATION_CHECKS,
+        source("owner: Principal"),
+        "construct: field owner has no default, and there is no constructor that sets it",
+    ),
+    (rules.DECLARATION_CHECKS, source("def __init__(self) -> None: ..."), "construct: __init__ is never called for a document"),
+    (
+        rules.DECLARATION_CHECKS,
+        source("rows: Table[Row] = field.public(key='n')", ROW),
+        "privacy: viewers of rows see its row keys, but the key field n is not public",
+    ),
+    (
+        rules.DECLARATION_CHECKS,
+        source(top=f"@dataclass(repr=False)\n{ROW}"),
+        "construct: Row is a Record, which already provides the features of @dataclass",
+    ),
+    (
+        rules.DECLARATION_CHECKS,
+        source(top=f"{ROW}    def __init__(self) -> None: ..."),
+        "construct: the __init__ of Row does not call super().__init__(), which sets the fields",
+    ),
     (
         rules.DECLARATION_CHECKS,
         source(POLICY.replace("who:", "row: 'Rwo', who:") + "rows: Table[Row] = field.visible(sees)", ROW),
-        "Rwo",
+        "annotation: cannot resolve an annotation: nothing defines Rwo when the code runs",
     ),
-    (rules.REFUSAL_PAYLOADS, source(top="class Poor(Refused):\n    cents: int"), "does not take cents"),
-    (rules.EXTENDED_SYNTAX, handler("return missing"), "missing"),
-    (rules.EXTENDED_SYNTAX, source(ALARM + ALARM), "ring is redefined"),
+    (
+        rules.REFUSAL_PAYLOADS,
+        source(top="class Poor(Refused):\n    cents: int"),
+        "annotation: the constructor of Poor does not take cents",
+    ),
+    (rules.EXTENDED_SYNTAX, handler("return missing"), "undefined-name: missing is not defined"),
+    (rules.EXTENDED_SYNTAX, source(ALARM + ALARM), "handler: ring is redefined on line 12"),
     (
         rules.EXTENDED_SYNTAX,
         handler("self.rows.append(Row())", "rows: Table[Row] = field.private()\n", ROW),
-        "no method append",
+        "table-method: a Table has no method append",
     ),
-    (rules.EXTENDED_SYNTAX, handler("return f'{ctx.now:%s}'"), "platform: "),
-    (rules.PUBLIC_AGGREGATE_FIELDS, aggregate("sum('n')"), "disclose=True"),
+    (
+        rules.EXTENDED_SYNTAX,
+        handler("return f'{ctx.now:%s}'"),
+        "platform: %s depends on the machine, or is not a strftime directive",
+    ),
+    (
+        rules.PUBLIC_AGGREGATE_FIELDS,
+        aggregate("sum('n')"),
+        "aggregate: Rows.every: sum cannot use n: it is not public, and repeated queries could reveal its values. If "
+        "everyone who may query the aggregate may see these values, write disclose=True",
+    ),
     (
         rules.FROZEN_DEFAULTS,
         source(top="from collections import namedtuple\nP = namedtuple('P', 'x', defaults=[iter([])])"),
-        "P",
+        "module-mutable: P is mutable and shared by all documents",
     ),
     (
         rules.POLICY_RESOLUTION,
         source(top=f"{ROW}class Heir(Row):\n    n = 5\n", members="heir: Heir | None = None"),
-        "n has no type",
+        "privacy: n has no type, so it does not change the hidden field",
     ),
 ]
 NEWLY_ACCEPTED = [
-    (rules.EXTENDED_SYNTAX, source(top="type Cents = int"), "invalid Python 3.11"),
-    (rules.FROZEN_CONSTANTS, source(top="@dataclass\nclass No(Refused):\n    n: int"), "No.__repr__"),
-    (rules.EXTENDED_SYNTAX, source(top="NAMES = ['ann']"), "module-mutable"),
-    (rules.EXTENDED_SYNTAX, source(top="class Box:\n    def fill(self):\n        self._n = 1"), "_n"),
-    (rules.EXTENDED_SYNTAX, handler("return str(P(1)._asdict())", top="class P(NamedTuple):\n    x: int"), "_asdict"),
-    (rules.FROZEN_CONSTANTS, source("LIMIT: Final[int] = 3"), "LIMIT"),
-    (rules.FROZEN_CONSTANTS, source(top="class Rule:\n    pass\nRULE = Rule()"), "module-mutable"),
-    (rules.FROZEN_CONSTANTS, source(top="class P(NamedTuple):\n    x: int = 1"), "module-mutable"),
+    (
+        rules.EXTENDED_SYNTAX,
+        source(top="type Cents = int"),
+        "syntax: invalid Python 3.11",
+    ),
+    (
+        rules.FROZEN_CONSTANTS,
+        source(top="@dataclass\nclass No(Refused):\n    n: int"),
+        "module-mutable: No.__repr__ is mutable and shared by all documents",
+    ),
+    (
+        rules.EXTENDED_SYNTAX,
+        source(top="NAMES = ['ann']"),
+        "module-mutable: this mutable value would be shared by all documents",
+    ),
+    (
+        rules.EXTENDED_SYNTAX,
+        source(top="class Box:\n    def fill(self):\n        self._n = 1"),
+        "private-name: ._n is private and not defined in the bundle",
+    ),
+    (
+        rules.EXTENDED_SYNTAX,
+        handler("return str(P(1)._asdict())", top="class P(NamedTuple):\n    x: int"),
+        "module-mutable: P._field_defaults is mutable and shared by all documents\n"
+        "private-name: ._asdict is private and not defined in the bundle",
+    ),
+    (rules.FROZEN_CONSTANTS, source("LIMIT: Final[int] = 3"), "annotation: field LIMIT: Final[int] cannot be stored"),
+    (
+        rules.FROZEN_CONSTANTS,
+        source(top="class Rule:\n    pass\nRULE = Rule()"),
+        "module-mutable: RULE is mutable and shared by all documents",
+    ),
+    (
+        rules.FROZEN_CONSTANTS,
+        source(top="class P(NamedTuple):\n    x: int = 1"),
+        "module-mutable: P._field_defaults is mutable and shared by all documents",
+    ),
     (
         rules.MIXIN_FIELDS,
         source(top="class Named:\n    names: list[str] = field.public()", bases="Named, Document"),
-        "base-class",
+        "base-class: a base class allows undeclared attributes on the document",
     ),
-    (rules.ENTRY_CLASS_SEARCH, source(top="class Base(Document):\n    pass", bases="Base"), "2 document classes"),
-    (rules.QUERY_PARAMETERS, source("@read.http('/x')\ndef x(self, page: int = 1) -> str: ..."), "page is neither"),
-    (rules.QUERY_PARAMETERS, source("@read.http('/x/{n}')\ndef x(self, n: int | None) -> str: ..."), "n is neither"),
-    (rules.PUBLIC_LISTINGS, source("listing = anyone"), "there are two gates"),
-    (rules.POLICY_RESOLUTION, source(gate=POLICY + "gate = read.gate(sees)\n"), "there are two gates"),
-    (rules.SEARCH_INDEXES, aggregate("index(words='text')"), "search needs edition 0.6"),
-    (rules.IDENTITY_CLAIMS, source(top="from moot import Identity"), "pin edition 0.7 or later and import it from moot"),
+    (
+        rules.ENTRY_CLASS_SEARCH,
+        source(top="class Base(Document):\n    pass", bases="Base"),
+        "entry: there are 2 document classes",
+    ),
+    (
+        rules.QUERY_PARAMETERS,
+        source("@read.http('/x')\ndef x(self, page: int = 1) -> str: ..."),
+        "signature: page is neither `request: Request` nor a path parameter of type str or int",
+    ),
+    (
+        rules.QUERY_PARAMETERS,
+        source("@read.http('/x/{n}')\ndef x(self, n: int | None) -> str: ..."),
+        "signature: n is neither `request: Request` nor a path parameter of type str or int",
+    ),
+    (rules.PUBLIC_LISTINGS, source("listing = anyone"), "gate: there are two gates"),
+    (rules.POLICY_RESOLUTION, source(gate=POLICY + "gate = read.gate(sees)\n"), "gate: there are two gates"),
+    (rules.SEARCH_INDEXES, aggregate("index(words='text')"), "aggregate: Rows.every: search needs edition 0.6"),
+    (rules.IDENTITY_CLAIMS, source(top="from moot import Identity"), "import: moot.Identity is not available to documents"),
 ]
 
 
-@pytest.mark.parametrize(("rule", "code", "reason"), NEWLY_REJECTED, ids=[reason for *_, reason in NEWLY_REJECTED])
-def test_code_that_a_rule_rejects_still_loads_in_the_format_before(rule, code, reason):
-    assert verdict(code, rule - 1) == ACCEPTED
-    assert reason in verdict(code, rule)
+@pytest.mark.parametrize(("rule", "code", "problem"), NEWLY_REJECTED, ids=[row[2][:40] for row in NEWLY_REJECTED])
+def test_code_that_a_rule_rejects_still_loads_in_the_format_before(rule, code, problem):
+    assert problems(code, rule - 1) == []
+    assert problems(code, rule) == [problem]
 
 
-@pytest.mark.parametrize(("rule", "code", "reason"), NEWLY_ACCEPTED, ids=[reason for *_, reason in NEWLY_ACCEPTED])
-def test_code_that_a_rule_allows_is_rejected_in_the_format_before(rule, code, reason):
-    assert reason in verdict(code, rule - 1)
-    assert verdict(code, rule) == ACCEPTED
+@pytest.mark.parametrize(("rule", "code", "problem"), NEWLY_ACCEPTED, ids=[row[2][:40] for row in NEWLY_ACCEPTED])
+def test_code_that_a_rule_allows_is_rejected_in_the_format_before(rule, code, problem):
+    assert "\n".join(problems(code, rule - 1)) == problem
+    assert problems(code, rule) == []
 
 
 def created(code, format, settings=None):
@@ -138,13 +223,18 @@ def created(code, format, settings=None):
 
 
 def told(outcome):
-    """The last line of an outcome's error, or else its answer."""
-    return outcome.error.rpartition("\n")[2] or outcome.answer.decode()
+    """Return the answer, or the class and message of the refusal or error."""
+    if outcome.code is Code.OK:
+        return json.loads(outcome.answer)
+    if outcome.code is Code.REFUSED:
+        return "{name}: {message}".format(**json.loads(outcome.answer))
+    return error_of(outcome)
 
 
 TABLE = "rows: Table[Row] = field.private()\n"
 RANG = "class Rang(Event):\n    pass\n"
 OTHER = "class Other(Record):\n" + indent(POLICY, "    ")
+TOO_NEW = "AttributeError: this feature is newer than the release that deployed the document's code: deploy the code again"
 ORDER = "class Order(Record):\n    n: int\n"
 
 
@@ -157,67 +247,118 @@ CHANGED = {
     "a random row": (
         rules.RANDOM_ROWS,
         handler("return ctx.random.choice(OrderedSet(['only']))"),
-        "TypeError",
+        "TypeError: 'OrderedSet' object is not subscriptable",
         "only",
     ),
     "a shuffled table": (
         rules.RANDOM_ROWS,
         handler("return str(ctx.random.shuffle(self.rows))", TABLE, ROW),
         "None",
-        "shuffle",
+        "TypeError: cannot shuffle this Table in place: shuffle a list of its items",
     ),
     "a wrong argument": (
         rules.DETAILED_ERRORS,
         handler("return ctx.after(timedelta(1), self.ring, 'x')", ALARM),
-        "TypeError: expected",
-        "TypeError: n: expected",
+        "TypeError: expected int, got str",
+        "TypeError: n: expected int, got str",
     ),
-    "a past deadline": (rules.PAST_DEADLINES, handler(f"{ASK.format(-1)}\nreturn 'asked'", ANSWER), "be positive", "asked"),
+    "a past deadline": (
+        rules.PAST_DEADLINES,
+        handler(f"{ASK.format(-1)}\nreturn 'asked'", ANSWER),
+        "ValueError: the timeout of an ask must be positive and end before the year 10000",
+        "asked",
+    ),
     "a named ask": (
         rules.FLOWS,
         handler(ASK.format(1)[:-1] + ", step='a')\nreturn 'asked'", ANSWER),
-        "AttributeError",
+        TOO_NEW,
         "asked",
     ),
-    "a named message": (rules.FLOWS, handler("ctx.send(Stage.go, 'k', step='a')\nreturn 'sent'"), "AttributeError", "sent"),
-    "a start": (rules.FLOWS, handler("return ctx.start(self.go)"), "AttributeError", "has no flows"),
-    "a sleep": (rules.FLOWS, handler("return ctx.sleep(timedelta(1))"), "AttributeError", "cannot wait outside a flow"),
-    "files": (rules.MULTIPART_FORMS, handler("return str(Request('POST').files())"), "AttributeError", "BadRequest"),
-    "an unknown member": (rules.NESTED_JSON, reading(b'{"n":1,"m":2}', "Order"), "does not fit", "Order(n=1)"),
-    "a misfit": (rules.NESTED_JSON, reading(b'{"n":"x"}', "Order"), 'fit Order"', "fit Order: n"),
-    "nested JSON": (rules.NESTED_JSON, reading(b'{"n":[1]}', "dict"), "TypeError", "{'n': [1]}"),
-    "a trailing member": (rules.TRAILING_JSON_MEMBERS, reading(b'1,"n":2', "int | None"), "None", "is not JSON"),
-    "a large float": (rules.LARGE_JSON_FLOATS, reading(b"100000000000000000000", "float"), "is not JSON", "1e+20"),
-    "negative bytes": (rules.FULL_METERING, handler("return str(ctx.random.bytes(-1))"), "b''", "must not be negative"),
+    "a named message": (rules.FLOWS, handler("ctx.send(Stage.go, 'k', step='a')\nreturn 'sent'"), TOO_NEW, "sent"),
+    "a start": (
+        rules.FLOWS,
+        handler("return ctx.start(self.go)"),
+        TOO_NEW,
+        "TypeError: this document has no flows: write the function as `async def`",
+    ),
+    "a sleep": (
+        rules.FLOWS,
+        handler("return ctx.sleep(timedelta(1))"),
+        TOO_NEW,
+        "TypeError: cannot wait outside a flow: write `await ctx.sleep(...)` in an `async def` of the document",
+    ),
+    "files": (
+        rules.MULTIPART_FORMS,
+        handler("return str(Request('POST').files())"),
+        TOO_NEW,
+        "BadRequest: the body is no form with files: it has no media type",
+    ),
+    "an unknown member": (
+        rules.NESTED_JSON,
+        reading(b'{"n":1,"m":2}', "Order"),
+        "BadRequest: the body does not fit Order",
+        "Order(n=1)",
+    ),
+    "a misfit": (
+        rules.NESTED_JSON,
+        reading(b'{"n":"x"}', "Order"),
+        "BadRequest: the body does not fit Order",
+        "BadRequest: the body does not fit Order: n",
+    ),
+    "nested JSON": (
+        rules.NESTED_JSON,
+        reading(b'{"n":[1]}', "dict"),
+        "TypeError: dict cannot be stored: specify the key and value types: dict[str, int]",
+        "{'n': [1]}",
+    ),
+    "a trailing member": (
+        rules.TRAILING_JSON_MEMBERS,
+        reading(b'1,"n":2', "int | None"),
+        "None",
+        "BadRequest: the body is not JSON",
+    ),
+    "a large float": (
+        rules.LARGE_JSON_FLOATS,
+        reading(b"100000000000000000000", "float"),
+        "BadRequest: the body is not JSON",
+        "1e+20",
+    ),
+    "negative bytes": (
+        rules.FULL_METERING,
+        handler("return str(ctx.random.bytes(-1))"),
+        "b''",
+        "ValueError: the number of bytes must not be negative",
+    ),
     "a dotted import": (
         rules.DOTTED_IMPORTS,
         handler("return str(collections.Counter('a')['a'])", top="import collections.abc"),
-        "AttributeError",
+        "AttributeError: module 'collections.abc' has no attribute 'Counter'",
         "1",
     ),
     "an object in an error": (
         rules.OBJECTS_IN_ERRORS,
         handler("return str([1].index(('secret',)))"),
-        "('secret',) is not in list",
-        "x not in sequence",
+        "ValueError: ('secret',) is not in list",
+        "ValueError: sequence.index(x): x not in sequence",
     ),
     "another object's policy": (
         rules.EVENT_POLICIES,
         handler("ctx.emit(Rang(), to=Other().sees)\nreturn 'emitted'", top=RANG + OTHER),
         "emitted",
-        "not of another object",
+        "TypeError: the `to` of an event must be a policy of the document, not of another object",
     ),
     "a policy without a viewer": (
         rules.EVENT_POLICIES,
         handler("ctx.emit(Rang(), to=self.sees)\nreturn 'emitted'", POLICY.replace("Principal", "int"), RANG),
         "emitted",
-        "TypeError",
+        "TypeError: the last parameter of sees must be the viewer, after any row or event; write a policy that takes "
+        "(self, row, who), (self, event, who) or (self, who)",
     ),
     "a macro": (
         rules.CRON_MACROS,
         handler("return ctx.cron('@daily', self.ring, 1, id='set')", ALARM),
-        "ValueError",
-        '"set"',
+        "ValueError: a cron expression must have five fields: minute, hour, day of the month, month, day of the week",
+        "set",
     ),
 }
 
@@ -226,14 +367,12 @@ CHANGED = {
 def test_a_handler_has_the_result_of_its_format(case):
     rule, code, before, after = CHANGED[case]
     old, new = (told(created(code, format).run("go")) for format in (rule - 1, rule))
-    assert before in old
-    assert after in new
-    assert old != new
+    assert (old, new) == (before, after)
 
 
 def test_a_handler_cannot_start_a_simulation():
     stage = created(handler("return Stage.simulate()"), rules.IMMUTABLE_CLASSES)
-    assert "only for tests" in told(stage.run("go"))
+    assert told(stage.run("go")) == "TypeError: simulate is only for tests and cannot be called from document code"
 
 
 @pytest.mark.parametrize(
@@ -278,8 +417,8 @@ def test_an_unordered_list_is_sorted_in_the_same_way_on_every_python():
 def test_a_class_has_a_limited_number_of_members(monkeypatch):
     monkeypatch.setattr(lint, "MEMBERS_MAX", 1)
     code = source("a: int = 0\nb: int = 0")
-    assert verdict(code, rules.MEMBER_LIMIT - 1) == ACCEPTED
-    assert "Stage has 2 fields and functions" in verdict(code, rules.MEMBER_LIMIT)
+    assert problems(code, rules.MEMBER_LIMIT - 1) == []
+    assert problems(code, rules.MEMBER_LIMIT) == ["annotation: Stage has 2 fields and functions, but at most 1 are allowed"]
 
 
 @pytest.mark.parametrize(("format", "is_listed"), [(rules.PORTABILITY - 1, True), (rules.PORTABILITY, False)])
@@ -483,23 +622,71 @@ def test_presence_with_a_policy_is_mutual(format, names):
 
 
 def test_a_decorator_explains_that_it_needs_a_function():
-    assert "can only decorate a function" in verdict(source("n = read.view(5)"), rules.DECLARATION_CHECKS)
+    (problem,) = problems(source("n = read.view(5)"), rules.DECLARATION_CHECKS)
+    assert problem.startswith("load: TypeError: @read.view can only decorate a function, ")
 
 
 @pytest.mark.parametrize(
-    ("format", "code", "reason"),
+    ("format", "code", "finding"),
     [
-        (rules.IDENTITY_CLAIMS - 1, handler("return timezone"), "write `from datetime import timezone`"),
-        (rules.IDENTITY_CLAIMS, handler("return Identity"), "import Identity`"),
-        (rules.IDENTITY_CLAIMS - 1, source("@on.identify\ndef admit(self, ctx: Command) -> None: ..."), "edition 0.7"),
-        (rules.EXTENDED_SYNTAX, handler("NAMES.append('x')", top="NAMES = []"), "NAMES is a constant that all documents share"),
-        (rules.EXTENDED_SYNTAX, source(top="NAMES = (each for each in 'ab')"), "this mutable value would be shared"),
-        (rules.EXTENDED_SYNTAX, handler("return self.here", "here: Presence[Row] = field.public()\n", ROW), "is not logged"),
-        (rules.EXTENDED_SYNTAX, handler("return ctx._seed", top="class Box:\n    _seed: int = 0"), "_seed"),
+        (
+            rules.DECLARATION_CHECKS,
+            source(top=f"@dataclass(repr=False)\n{ROW}"),
+            "construct: Row is a Record, which already provides the features of @dataclass; remove @dataclass",
+        ),
+        (
+            rules.PUBLIC_AGGREGATE_FIELDS,
+            aggregate("sum('n')"),
+            "aggregate: Rows.every: sum cannot use n: it is not public, and repeated queries could reveal its values. If "
+            "everyone who may query the aggregate may see these values, write disclose=True; name a suitable field of the "
+            "export",
+        ),
+        (
+            rules.IDENTITY_CLAIMS - 1,
+            source(top="from moot import Identity"),
+            "import: moot.Identity is not available to documents; for @on.identify, pin edition 0.7 or later and import it "
+            "from moot",
+        ),
+        (
+            rules.IDENTITY_CLAIMS - 1,
+            handler("return timezone"),
+            "undefined-name: timezone is not defined; write `from datetime import timezone`",
+        ),
+        (
+            rules.IDENTITY_CLAIMS,
+            handler("return Identity"),
+            "undefined-name: Identity is not defined; write `from moot import Identity`",
+        ),
+        (
+            rules.IDENTITY_CLAIMS - 1,
+            source("@on.identify\ndef admit(self, ctx: Command) -> None: ..."),
+            "decorators: an identify handler requires edition 0.7; pin that edition or a later one",
+        ),
+        (
+            rules.EXTENDED_SYNTAX,
+            handler("NAMES.append('x')", top="NAMES = []"),
+            "module-mutable: NAMES is a constant that all documents share; change a copy of it, or declare a field",
+        ),
+        (
+            rules.EXTENDED_SYNTAX,
+            source(top="NAMES = (each for each in 'ab')"),
+            "module-mutable: this mutable value would be shared by all documents; use a tuple or a field",
+        ),
+        (
+            rules.EXTENDED_SYNTAX,
+            handler("return self.here", "here: Presence[Row] = field.public()\n", ROW),
+            "presence: here is a Presence field, which is not logged and cannot be accessed here; have clients send the value"
+            " in a message",
+        ),
+        (
+            rules.EXTENDED_SYNTAX,
+            handler("return ctx._seed", top="class Box:\n    _seed: int = 0"),
+            "private-name: ._seed is private and not defined in the bundle; use a public name",
+        ),
     ],
 )
-def test_a_finding_has_the_advice_of_its_format(format, code, reason):
-    assert reason in verdict(code, format)
+def test_a_finding_has_the_advice_of_its_format(format, code, finding):
+    assert findings(code, format)[0] == finding
 
 
 def test_a_mixin_declares_fields():
@@ -511,7 +698,8 @@ def test_a_mixin_declares_fields():
 
 def test_a_mutable_default_is_frozen_instead_of_rejected():
     top = "class Box:\n    def __call__(self, seen='a'.split()):\n        seen.append(1)"
-    assert "TypeError" in told(created(handler("return Box()()", top=top), rules.FROZEN_DEFAULTS).run("go"))
+    outcome = created(handler("return Box()()", top=top), rules.FROZEN_DEFAULTS).run("go")
+    assert told(outcome) == "TypeError: cannot modify a constant, which all documents share: modify a copy, or declare a field"
 
 
 def test_an_answer_can_be_a_table():

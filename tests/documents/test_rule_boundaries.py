@@ -307,7 +307,7 @@ RESULTS = {
             ("statistics.median([3.0, float('nan'), 1.0, 2.0, 0.0])", None, "nan"),
             ("statistics.median([3, 1, 2])", "2", "2"),
             ("Counter(a=1.0, b=float('nan'), c=3.0, d=2.0).most_common(2)", None, "[('a', 1.0), ('b', nan)]"),
-            ("raise Odd; 0", "a\tb", "a       b"),
+            ("raise Odd; 0", None, "a       b"),
             ("len({Hashed(1), Hashed(1)})", "1", "1"),
             ("statistics.stdev([1, 3]) > 1", "True", "True"),
             ("replace(Row('a'), size=1).size", None, "1"),
