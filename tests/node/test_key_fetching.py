@@ -9,6 +9,7 @@ from cluster.errors import InvalidRequest
 from cluster.foundation.security.certificates import CertificateAuthority
 from cluster.node import issuer_keys
 from cluster.node.issuer_keys import DISCOVERY, KEY_SET, fetch_keys
+from tests.listening import TIMEOUT_S
 from tests.node.issuer import local_issuer
 from tests.router.scripted import Transport
 
@@ -18,7 +19,8 @@ def page(status, body=b""):
 
 
 @pytest.fixture
-async def issuer():
+async def issuer(monkeypatch):
+    monkeypatch.setattr(issuer_keys, "TIMEOUT_S", TIMEOUT_S)  # a busy machine could use up the usual limit
     async with local_issuer() as running:
         yield running
 

@@ -5,7 +5,7 @@ import gc
 import os
 import socket
 import threading
-from unittest.mock import MagicMock, Mock
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -15,21 +15,45 @@ from cluster.ids import NodeId
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.issuer_keys import KeyRefresher
 from cluster.node.loop import monotonic_ms
+from cluster.node.membership import map_check
 from cluster.node.membership.data_directory import check_not_fenced
 from cluster.node.monitoring.handler_failures import HandlerFailures
 from cluster.node.node import Node
 from cluster.node.router.node import RouterNode
 from cluster.node.router_failures import FailureRelay
+from cluster.node.telemetry.tracing import Tracing
 from cluster.node.watchdogs.power_loss import PowerLossDetector
 from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from cluster.tools.local.ports import choose_ports
-from tests.node.membership.founding import comes, configured, secrets_of
+from tests.listening import TIMEOUT_S, listening
+from tests.node.membership.founding import comes, configured, prepared, secrets_of
 from tests.node.routers import ROUTER
 
 
 def create_node(folder, init="on"):
-    return Node(configured(folder, "n1", choose_ports(1, 3)[0], init=init, shard_count=1))
+    return prepared(folder, "n1", init=init, shard_count=1)
+
+
+@asynccontextmanager
+async def started(node):
+    await node.start()
+    try:
+        yield node
+    finally:
+        await node.stop()
+
+
+async def wait_for_end(node):
+    await asyncio.wait_for(node.wait(), TIMEOUT_S)
+
+
+def export_threads():
+    return {thread for thread in threading.enumerate() if thread.name.startswith("Otel")}
+
+
+def reported_conflicts(caplog):
+    return [record.args["why"] for record in caplog.records if record.name == map_check.__name__]
 
 
 def open_files(folder):
@@ -72,34 +96,38 @@ def elect(node, monkeypatch):
 async def member(tmp_path, monkeypatch):
     monkeypatch.setattr("cluster.node.node.BOOTSTRAP_RETRY_MS", 2)
     monkeypatch.setattr("cluster.node.router.node.WARM_UP_POLL_S", 0.002)
-    node = create_node(tmp_path)
-    await node.start()
-    yield node
-    await node.stop()
+    async with started(create_node(tmp_path)) as node:
+        yield node
 
 
 @pytest.fixture
-async def router(member, monkeypatch):
+async def collector_port():
+    """The port of a collector that discards spans."""
+    async with listening(lambda reader, writer: asyncio.sleep(0)) as port:
+        yield port
+
+
+@pytest.fixture
+async def router(member, collector_port, monkeypatch):
+    """A router that exports traces, and has not started."""
     elect(member, monkeypatch)
     await comes(lambda: bool(member.core.metadata.current.nodes))
     client, peer = choose_ports(1, 2)[0]
     settings = {"join": f"127.0.0.1:{member.config.peer_port}", "client_port": client, "peer_port": peer}
-    made = RouterNode(load(None, {}, ROUTER | settings))
-    yield made
-    await made.stop()
+    settings["traces"] = f"http://127.0.0.1:{collector_port}"
+    return RouterNode(load(None, {}, ROUTER | settings))
 
 
 async def test_a_stopped_node_has_released_its_files_ports_and_tasks_and_is_marked_clean(tmp_path, monkeypatch):
-    stopped = record_stops(monkeypatch, clean=(PowerLossDetector, "record_shutdown"), guard=(RunawayGuard, "uninstall"))
+    stopped = record_stops(monkeypatch, guard=(RunawayGuard, "uninstall"))
     tasks = asyncio.all_tasks()
     threads = set(threading.enumerate())
-    node = create_node(tmp_path)
-    await node.start()
-    assert open_files(tmp_path)
+    async with started(create_node(tmp_path)) as node:
+        assert open_files(tmp_path)
 
-    await node.stop()
-    await node.wait()
-    assert (stopped, open_files(tmp_path), gc.isenabled()) == ({"clean", "guard"}, [], True)
+    await wait_for_end(node)
+    assert (stopped, open_files(tmp_path), gc.isenabled()) == ({"guard"}, [], True)
+    assert PowerLossDetector(tmp_path, node.generation + 1, "after a reboot").lost_before == 0
     assert is_free(node.config.client_port)
     assert is_free(node.config.peer_port)
     assert [task for task in asyncio.all_tasks() - tasks if not task.cancelling()] == []
@@ -108,10 +136,8 @@ async def test_a_stopped_node_has_released_its_files_ports_and_tasks_and_is_mark
 
 async def test_a_secure_node_names_its_authority_and_stops_fetching_keys_when_it_stops(tmp_path, monkeypatch):
     stopped = record_stops(monkeypatch, keys=(KeyRefresher, "stop"))
-    node = create_node(tmp_path, init="secure")
-    await node.start()
-    admin = secrets_of(node).admin
-    await node.stop()
+    async with started(create_node(tmp_path, init="secure")) as node:
+        admin = secrets_of(node).admin
     assert (admin.client_authority, admin.site_roots()) == (secrets_of(node).proof.authority_pem, "")
     assert stopped == {"keys"}
 
@@ -121,61 +147,55 @@ async def test_a_node_periodically_removes_the_traces_of_erased_data(tmp_path, m
     monkeypatch.setattr("cluster.node.node.FLUSH_EVERY_S", 0.001)
     monkeypatch.setattr(StuckReads, "wipe_page", lambda reads: removed.add("last read"))
     monkeypatch.setattr(HandlerFailures, "expire", lambda failures, now_ms: removed.add("tracebacks"))
-    node = create_node(tmp_path)
-    await node.start()
-    try:
-        await asyncio.wait_for(comes(lambda: removed == {"last read", "tracebacks"}), 10)
-    finally:
-        await node.stop()
+    async with started(create_node(tmp_path)):
+        await comes(lambda: removed == {"last read", "tracebacks"})
 
 
 async def test_a_node_ends_once_another_process_has_taken_its_place(member):
     member.on_replaced(NodeId("n2"))
     with pytest.raises(ClusterError, match="n1"):
-        await asyncio.wait_for(member.wait(), 10)
+        await wait_for_end(member)
 
 
 async def test_a_node_that_finds_a_rival_cluster_ends_and_cannot_start_again(member, tmp_path):
     member.network.split_brain._stop("another cluster has this node")
     with pytest.raises(IdentityFenced):
-        await asyncio.wait_for(member.wait(), 10)
+        await wait_for_end(member)
     with pytest.raises(IdentityFenced, match="another cluster has this node"):
         check_not_fenced(tmp_path)
 
 
-async def test_a_node_compares_shard_maps_when_a_peer_with_other_settings_connects(member, monkeypatch):
-    compared = []
-    monkeypatch.setattr(type(member.network.map_check), "find_conflicts", lambda check: compared.append(peer))
-    monkeypatch.setattr(type(member.transport), "differences", {"n3": "shard_count"})
+async def test_a_node_compares_shard_maps_when_a_peer_with_other_settings_connects(member, monkeypatch, caplog):
+    monkeypatch.setattr(type(member.transport), "differences", {"n3": "shard_count differs"})
     monkeypatch.setattr(type(member.loop), "on_connected", lambda *args: None)
-    for peer in ("n2", "n3"):
-        member.on_connected(NodeId(peer), 1)
-    assert compared == ["n3"]
+    member.on_connected(NodeId("n2"), 1)
+    assert reported_conflicts(caplog) == []
+    member.on_connected(NodeId("n3"), 1)
+    assert reported_conflicts(caplog) == ["shard_count differs"]
 
 
-async def test_a_node_compares_shard_maps_when_its_metadata_changes(member, monkeypatch):
-    compared = asyncio.Event()
-    monkeypatch.setattr(type(member.network.map_check), "find_conflicts", lambda check: compared.set())
+async def test_a_node_compares_shard_maps_when_its_metadata_changes(member, monkeypatch, caplog):
+    monkeypatch.setattr(type(member.transport), "differences", {"n3": "shard_count differs"})
     elect(member, monkeypatch)
-    await asyncio.wait_for(compared.wait(), 10)
+    await comes(lambda: bool(reported_conflicts(caplog)))
     assert member.core.metadata.current.version > 0
 
 
-async def test_a_node_stops_its_span_export_even_if_it_fails_to_start(tmp_path, monkeypatch):
-    export = Mock()
-    monkeypatch.setattr("cluster.node.node.build_span_export", lambda config: export)
-    monkeypatch.setattr("cluster.node.node.check_addresses", Mock(side_effect=OSError("the port is taken")))
-    with pytest.raises(OSError, match="the port is taken"):
-        await create_node(tmp_path).start()
-    export.stop.assert_called_once()
+async def test_a_node_stops_its_span_export_even_if_it_fails_to_start(tmp_path, collector_port):
+    threads = export_threads()
+    taken_ports = (collector_port, *choose_ports(1, 2)[0])
+    node = Node(configured(tmp_path, "n1", taken_ports, init="on", traces=f"http://127.0.0.1:{collector_port}"))
+    with pytest.raises(OSError, match="in use"):
+        await node.start()
+    await comes(lambda: export_threads() <= threads)
 
 
-async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router, monkeypatch):
-    stopped = record_stops(monkeypatch, analysis=(CodeAnalysis, "stop"), collector=(type(member.loop.collector), "stop"))
-    export = Mock()
-    tracing = MagicMock()
-    monkeypatch.setattr("cluster.node.router.node.build_span_export", lambda config: export)
-    monkeypatch.setattr("cluster.node.router.node.build_tracing", lambda *args: tracing)
+async def test_a_stopped_router_has_released_its_ports_tasks_and_span_export(member, router, monkeypatch):
+    collector = type(member.loop.collector)
+    stopped = record_stops(
+        monkeypatch, analysis=(CodeAnalysis, "stop"), collector=(collector, "stop"), tracing=(Tracing, "stop")
+    )
+    threads = export_threads()
     relays = []
 
     async def relay(*args):
@@ -183,15 +203,16 @@ async def test_a_stopped_router_has_released_its_ports_and_tasks(member, router,
         await asyncio.Event().wait()
 
     monkeypatch.setattr(FailureRelay, "run", relay)
-    await router.start()
-    await comes(lambda: bool(relays))
-    await router.stop()
-    await router.wait()
+    async with started(router):
+        await comes(lambda: bool(relays))
+        assert export_threads() > threads
+
+    await wait_for_end(router)
     assert is_free(router.config.client_port)
     assert is_free(router.config.peer_port)
     assert all(task.cancelling() for task in relays)
-    assert stopped == {"analysis", "collector"}
-    assert (export.stop.call_count, tracing.stop.call_count) == (1, 1)
+    assert stopped == {"analysis", "collector", "tracing"}
+    await comes(lambda: export_threads() <= threads)
 
 
 async def test_a_router_ends_with_the_first_error_of_its_background_tasks(router, monkeypatch):
@@ -199,10 +220,10 @@ async def test_a_router_ends_with_the_first_error_of_its_background_tasks(router
         raise KeyError("a bug")
 
     monkeypatch.setattr(FailureRelay, "run", fail)
-    await router.start()
-    with pytest.raises(KeyError, match="a bug"):
-        await asyncio.wait_for(router.wait(), 10)
+    async with started(router):
+        with pytest.raises(KeyError, match="a bug"):
+            await wait_for_end(router)
 
-    router._fail(ValueError("a consequence"))
-    with pytest.raises(KeyError, match="a bug"):
-        await router.wait()
+        router._fail(ValueError("a consequence"))
+        with pytest.raises(KeyError, match="a bug"):
+            await wait_for_end(router)

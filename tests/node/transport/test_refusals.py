@@ -8,14 +8,24 @@ import ssl
 import pytest
 
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.transport import rejected_hosts
+from cluster.node.transport import introduction, rejected_hosts, tcp_inbound, tcp_outbound
 from cluster.node.transport.initial_settings import InitialSettings
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, Hello, encode_opening
 from cluster.node.transport.tcp import TcpPeerTransport
-from tests.listening import TIMEOUT_S
+from tests.listening import TIMEOUT_S, listening
 from tests.node.transport.recorder import CLUSTER, HOST, Peer, Recorder, eventually
 from tests.node.transport.secured import proof, without_certificate
+
+
+@pytest.fixture(autouse=True)
+def _long_timeouts(monkeypatch):
+    """No test here waits for a timeout. On uvloop, whose clock is real, a busy machine could use up the usual ones."""
+    monkeypatch.setattr(tcp_inbound, "HANDSHAKE_TIMEOUT_MS", 1000 * TIMEOUT_S)
+    monkeypatch.setattr(tcp_outbound, "HANDSHAKE_TIMEOUT_MS", 1000 * TIMEOUT_S)
+    monkeypatch.setattr(introduction, "DIAL_TIMEOUT_MS", 1000 * TIMEOUT_S)
+    monkeypatch.setattr(introduction, "INTRODUCTION_TIMEOUT_MS", 1000 * TIMEOUT_S)
+    monkeypatch.setattr(rejected_hosts, "FORGOTTEN_S", TIMEOUT_S)
 
 
 @contextlib.asynccontextmanager
@@ -109,8 +119,8 @@ async def test_each_probe_needs_its_own_answer_and_ends_with_the_transport():
 
 
 async def test_a_probe_of_a_port_that_closes_its_connections_is_not_answered():
-    async with await asyncio.start_server(lambda reader, writer: writer.close(), HOST, 0) as server, Peer("n1") as n1:
-        n1.transport.connect("n2", HOST, server.sockets[0].getsockname()[1])
+    async with listening(lambda reader, writer: asyncio.sleep(0)) as port, Peer("n1") as n1:
+        n1.transport.connect("n2", HOST, port)
         n1.transport.probe("n2")
         await asyncio.gather(*(task for task in asyncio.all_tasks() if task.get_name() == "probe n2"))
         assert not n1.transport.has_answered("n2")
