@@ -96,12 +96,12 @@ def test_a_finished_command_is_stored_and_answered_once(cluster, replica, leads)
 
 def test_everything_that_has_skipped_a_busy_document_catches_up_when_its_run_ends(cluster, replica, monkeypatch):
     monkeypatch.setattr(LeaderTasks, "on_applied", on_applied := Mock())
-    monkeypatch.setattr(type(replica.cache), "touch_watched", touch_watched := Mock())
+    replica.cache.touched = {}
     freshness = replica.access_checks.get_freshness()
     cluster.holding = set()
     apply(replica)
     assert [call.args[0].id for call in on_applied.call_args_list] == list(freshness.changed) == [A]
-    touch_watched.assert_called_once_with([A])
+    assert replica.cache.next_touched == [A]
 
 
 @pytest.mark.parametrize("is_skipped", [False, True])

@@ -28,6 +28,7 @@ from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Cause, Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
+from cluster.shard.accounting.fair_shares import raise_level
 from cluster.shard.apply.drafts import Draft
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.apply.kinds import ASKED, KINDS
@@ -938,10 +939,11 @@ def test_the_sender_is_charged_for_each_slice_of_a_validation(monkeypatch: pytes
     monkeypatch.setattr("tests.shard.parts.Scheduler", lambda: scheduler)
     monkeypatch.setattr(Validations, "advance", advance)
     parts = ready()
-    monkeypatch.setattr(type(scheduler.shares), "charge_one", charge := Mock())
+    account = scheduler.shares.space("tally", clock.now_ms).principal("alice@acme", clock.now_ms)
+    level_ms = account.level_ms
     large = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
     make_batch(parts, large, permits=Permits(scheduler, SHARD, lambda name: None))
-    charge.assert_called_once_with("tally", "alice@acme", 103, 3)
+    assert account.level_ms == raise_level(level_ms, 103, 3)
 
 
 def test_a_paused_validation_is_dropped_if_its_message_no_longer_needs_it() -> None:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
-from cluster.documents.runtime import Item
+from cluster.documents.runtime import Item, Settings
 from cluster.errors import CodeMissing, Unavailable
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import DocumentId, Term
 from cluster.raft.lineage import UNFORKED
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
+from cluster.shard.model.entries import CommandKind
 from cluster.shard.model.outbox_queries import DedupState, TargetStatus, encode
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import BYTES_MAX, SliceBudget
@@ -140,14 +141,21 @@ def test_a_document_in_doubt_sends_nothing(why: str) -> None:
     assert [bank for _, bank in purses.ask(PAUSE_MS_MAX)] == ["a"]
 
 
-def test_the_eviction_of_senders_learns_of_changed_recipients_and_of_applied_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    eviction = Mock()
-    monkeypatch.setattr(outbox_relay, "DedupGC", lambda *_: eviction)
+def test_a_full_recipient_evicts_concluded_senders_and_continues_once_that_is_applied() -> None:
     purses = Purses("a")
-    live = purses.stored["a"]
-    live.heard = {}
-    commands = [Mock()]
+    live = purses.find("purse", "a")
+    live.sends = False
+    live.first_items = dict
+    live.program = SimpleNamespace(settings=Settings(senders_max=1))
+    live.heard = DedupTable([DedupEntry("purse/sender", (1, 2, 1), 0, b"")])
+    purses.stored.clear()
     purses.relay.on_change(live)
+    ((number, asked),) = purses.ask()
+    assert asked == "sender"
+
+    purses.relay.on_responses([Reply(number, payload=b"false")], 0.0)
+    commands = purses.relay.take(0.0, 0)
+    assert [command.kind for command in commands] == [CommandKind.FORGET]
+    assert not purses.relay.urgent
     purses.relay.on_concluded(commands, [], ReadyBuilder())
-    eviction.on_change.assert_called_once_with(live)
-    eviction.on_concluded.assert_called_once_with(commands)
+    assert purses.relay.urgent
