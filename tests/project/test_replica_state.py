@@ -23,7 +23,7 @@ NOT_REPLICAS = {
     "watch.shard",
 }
 REACHES_REPLICAS = re.compile(r"ShardReplica|NodeCore")
-WORTH_PARSING = re.compile(rf"\.({'|'.join(sorted(FIELDS))})\b(?![.(\[])")
+WORTH_PARSING = re.compile(rf"\.(?<!\bself\.)({'|'.join(sorted(FIELDS))})\b(?![.(\[])")
 
 
 def find_assignments(source):

@@ -14,7 +14,6 @@ from cluster.client.connection.opening import timeout_without
 from cluster.errors import Unavailable
 from cluster.foundation.http2.client.dialling import Dialer, DialProgress
 from cluster.router.http_server import listen
-from tests.client.cluster_of_gateways import gateways
 
 
 class Connected(asyncio.Protocol):
@@ -79,6 +78,6 @@ async def test_a_silent_gateway_is_named_in_the_error():
 
 async def test_a_crash_of_the_connecting_task_reaches_the_caller(monkeypatch):
     monkeypatch.setattr(Connection, "_serve", AsyncMock(side_effect=ZeroDivisionError))
-    with pytest.raises(ZeroDivisionError):
-        async with gateways() as cluster, connect(cluster.addresses[0], principal="ann@acme", open_timeout_ms=50):
+    with socket.create_server(("127.0.0.1", 0)) as gateway, pytest.raises(ZeroDivisionError):
+        async with connect(f"127.0.0.1:{gateway.getsockname()[1]}", principal="ann@acme", open_timeout_ms=50):
             pass

@@ -80,8 +80,9 @@ def test_a_large_grid_keeps_its_messages_and_stubs_before_edition_8(load, format
 
 
 @pytest.mark.parametrize(("depth", "is_shared"), [(12, False), (13, True)])
-def test_only_deep_tuples_are_shared_before_edition_8(load, depth, is_shared):
-    assert bool(load(nested(DOUBLING["alias"], depth), 7).schema()["$defs"]) is is_shared
+def test_only_deep_tuples_are_shared_before_edition_8(load, monkeypatch, depth, is_shared):
+    monkeypatch.setattr(schema_definitions, "REPEATED_ITEMS_MAX", 0)
+    assert bool(load(nested("{outer} = tuple[{inner}, int]\n", depth), 7).schema()["$defs"]) is is_shared
 
 
 def test_comments_omit_long_defaults(load):
