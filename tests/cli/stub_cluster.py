@@ -13,6 +13,7 @@ from cluster.ids import Position
 from cluster.tools.local.connections import NamedCluster, by_name
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import called
+from tests.tools.stub_nodes import response_to
 
 METHODS = admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods_by_name
 CLOSING_TURNS = 10
@@ -22,7 +23,7 @@ CLOSING_TURNS = 10
 class StubCluster:
     """The cluster that all commands reach during a test. It also serves as their client, so tests may add a client's methods.
 
-    answers: for each admin method, the fields of its response, an error, or a function from the request to one of those.
+    answers: for each admin method, what `response_to` takes.
     keys: the documents of every space.
     """
 
@@ -72,12 +73,7 @@ class StubCluster:
     async def _respond(self, method, request):
         await asyncio.sleep(0)
         self._requests.append((method, request))
-        answer = self.answers[method]
-        if callable(answer):
-            answer = answer(request)
-        if isinstance(answer, Exception):
-            raise answer
-        return GetMessageClass(METHODS[method].output_type)(**answer)
+        return response_to(request, METHODS[method], self.answers[method])
 
 
 def returning(result):
@@ -106,8 +102,3 @@ def streaming(*items):
 def answer_of(value):
     """A document's answer at position 1.7."""
     return SimpleNamespace(position=Position(1, 7), value=value)
-
-
-def lines_of(text):
-    """The lines that are not empty, without the padding of tables."""
-    return [" ".join(line.split()) for line in text.splitlines() if line.strip()]

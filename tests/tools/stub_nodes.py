@@ -10,7 +10,7 @@ from cluster.tools.rpc.calls import ClusterAccess
 class StubNodes:
     """A cluster in which a node's name is also its address. Every node has a replica, and the first one leads.
 
-    answers: by node and method, a response or its fields, an error, or a function from the request to one of those.
+    answers: by node and method, what `response_to` takes.
     down: the nodes that do not respond.
     """
 
@@ -32,11 +32,15 @@ class StubNodes:
     def _respond(self, node, method, request):
         if node in self.down:
             raise Unavailable("no response")
-        answer = self.answers[node][method.name]
-        if callable(answer):
-            answer = answer(request)
-        if isinstance(answer, Exception):
-            raise answer
-        if isinstance(answer, Message):
-            return answer
-        return GetMessageClass(method.output_type)(**answer)
+        return response_to(request, method, self.answers[node][method.name])
+
+
+def response_to(request, method, answer):
+    """Return or raise a scripted answer: a response or its fields, an error, or a function from the request to one of those."""
+    if callable(answer):
+        answer = answer(request)
+    if isinstance(answer, Exception):
+        raise answer
+    if isinstance(answer, Message):
+        return answer
+    return GetMessageClass(method.output_type)(**answer)

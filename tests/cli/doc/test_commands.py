@@ -14,7 +14,8 @@ from cluster.documents.handlers.flows.status import FlowStatus
 from cluster.foundation.command_errors import Exit
 from cluster.ids import DocumentId, Position
 from cluster.tools.admin.links import LinkStatus
-from tests.cli.stub_cluster import StubCluster, answer_of, lines_of, returning, streaming
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster, answer_of, returning, streaming
 
 AT = {"epoch": 1, "index": 7}
 LOBBY = {"document": "chat/lobby", "position": AT}
@@ -57,22 +58,22 @@ def test_a_blob_is_saved_and_described(cluster):
 
 def test_a_watch_ends_after_the_requested_number_of_changes(cluster):
     cluster.watch = streaming(*(Change(Position(1, index), index, None) for index in (1, 2, 3)))
-    assert [json.loads(line)["view"] for line in lines_of(cluster.moot("doc watch chat/lobby --count 2 --json").out)] == [1, 2]
+    assert [json.loads(line)["view"] for line in rows_in(cluster.moot("doc watch chat/lobby --count 2 --json").out)] == [1, 2]
 
 
 def test_a_listing_says_whether_there_are_more_documents(cluster):
     cluster.keys = ["lobby", "porch"]
     assert cluster.moot("doc list chat --limit 1 --json").json == {"documents": [LOBBY], "more": True}
-    assert lines_of(cluster.moot("doc list chat").out) == ["document position", "chat/lobby 1.7", "chat/porch 1.7"]
+    assert rows_in(cluster.moot("doc list chat").out) == ["document | position", "chat/lobby | 1.7", "chat/porch | 1.7"]
 
 
 def test_inspect_shows_each_replica(cluster):
     hashes = {"record_hash": b"\xaa", "chain": b"\xbb", "code_hash": b"\xcc"}
     state = {"exists": True, "frozen": True, "position": AT, "state_bytes": 40, "sessions": 2}
     cluster.answers["InspectDocument"] = {"node_id": "n1", **state, **hashes}
-    assert lines_of(cluster.moot("doc inspect chat/lobby").out) == [
-        "node position checkpoint chain state bytes sessions code",
-        "n1 1.7 aa bb 40 2 cc frozen",
+    assert rows_in(cluster.moot("doc inspect chat/lobby").out) == [
+        "node | position | checkpoint | chain | state bytes | sessions | code",
+        "n1 | 1.7 | aa | bb | 40 | 2 | cc | frozen",
     ]
 
 
@@ -81,7 +82,7 @@ def test_the_log_shows_each_command_with_its_sender_and_outcome(cluster):
     commands = [{"position": AT, "sender": "ann@acme", "time_ms": 1000, **said}]
     cluster.answers["InspectDocument"] = {"node_id": "n1", "exists": True, "position": AT}
     cluster.answers["ReadHistory"] = {"commands": commands, "position": AT, "earliest_index": 7, "epochs": [1]}
-    assert lines_of(cluster.moot("doc log chat/lobby").out)[1] == "1.7 1970-01-01 00:00:01 ann@acme say {} OK 3"
+    assert rows_in(cluster.moot("doc log chat/lobby").out)[1] == "1.7 | 1970-01-01 00:00:01 | ann@acme | say {} | OK | 3"
 
 
 @pytest.mark.parametrize("keeps_claims", [False, True])
@@ -109,10 +110,10 @@ def test_one_failing_flow_gives_exit_code_1(cluster, monkeypatch):
     monkeypatch.setattr(flows, "_flows_of", returning(waiting))
     done = cluster.moot("doc flows chat/lobby")
     assert done.code == Exit.NO
-    assert lines_of(done.out) == [
-        "id at since waits for until failures",
-        "f1 checkout.paid 2026-01-02 12:00:00 pay",
-        "f2 checkout.sent 2026-01-02 12:00:00 ship, sleep 2026-01-02 12:00:00 2",
+    assert rows_in(done.out) == [
+        "id | at | since | waits for | until | failures",
+        "f1 | checkout.paid | 2026-01-02 12:00:00 | pay",
+        "f2 | checkout.sent | 2026-01-02 12:00:00 | ship, sleep | 2026-01-02 12:00:00 | 2",
     ]
     waiting.clear()
     done = cluster.moot("doc flows chat/lobby --json")
@@ -129,5 +130,5 @@ def test_links_show_the_held_value_and_why_it_is_stale(cluster, monkeypatch):
     stale = LinkStatus(DocumentId("people", "ann"), "card", '"Ann"', Position(1, 2), "it is frozen")
     monkeypatch.setattr(links, "links_of", returning(([stale], [])))
     done = cluster.moot("doc links chat/lobby")
-    assert lines_of(done.out) == ["document export value of position", 'people/ann card "Ann" 1.2 it is frozen']
+    assert rows_in(done.out) == ["document | export | value | of position", 'people/ann | card | "Ann" | 1.2 | it is frozen']
     assert done.code == Exit.NO

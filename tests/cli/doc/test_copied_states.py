@@ -13,7 +13,8 @@ from cluster.errors import DocumentExists
 from cluster.foundation.command_errors import Exit
 from cluster.replay.timeline import at
 from cluster.simulate.importing import load
-from tests.cli.stub_cluster import StubCluster, lines_of, returning
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster, returning
 
 AT = {"epoch": 1, "index": 7}
 PATCH = '[{"op":"replace","path":"/count","value":7}]'
@@ -106,7 +107,7 @@ def test_going_back_leaves_alarms_behind_and_a_dry_run_says_what_would_change(cl
         "patch": [{"op": "replace", "path": "/count", "value": 1}],
         "alarms_left": 1,
     }
-    assert lines_of(cluster.moot(back).out) == ["timer/a repaired at 1.7 moot doc log timer/a --from 7", LEFT_BEHIND]
+    assert rows_in(cluster.moot(back).out) == ["timer/a repaired at 1.7 | moot doc log timer/a --from 7", LEFT_BEHIND]
     cluster.answers["ExportDocuments"] = {}
     deleted = cluster.moot(back, "--dry-run", "--json").json
     assert deleted == {"document": "timer/a", "dry_run": True, "created": True, "alarms_left": 1}
@@ -121,7 +122,7 @@ def test_a_fork_warns_of_the_alarms_that_it_lacks(cluster, history, options, war
     (bundle,) = history["bundles"].values()
     cluster.answers["GetBundle"] = {"bundle": base64.b64decode(bundle)}
     done = cluster.moot(f"doc fork timer.json --to timer/b {options}")
-    assert lines_of(done.out) == ["timer/b begins at 1.7 as timer/document was", *warnings], done.err
+    assert rows_in(done.out) == ["timer/b begins at 1.7 as timer/document was", *warnings], done.err
 
 
 def test_a_view_is_not_forked_without_the_alarms_that_may_end_its_roles(cluster):

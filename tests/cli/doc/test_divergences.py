@@ -8,9 +8,9 @@ from typing import Any
 
 from cluster.errors import Unavailable
 from cluster.foundation.command_errors import Exit
+from tests.cli.printed_rows import rows_in
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.status.healthy_cluster import well
-from tests.cli.stub_cluster import lines_of
 
 LIST = ("doc", "divergences")
 REPORT: dict[str, Any] = {
@@ -82,6 +82,6 @@ async def test_status_warns_of_unfinished_and_recent_repairs(tmp_path: Path) -> 
 async def test_the_table_shows_where_the_replicas_differ_and_which_agree(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ListDivergences"] = [{"divergences": [REPORT]}]
     assert (
-        lines_of((await typed(node, tmp_path, *LIST)).out)[1]
-        == "board/a 1.5 claim answer, state board/3/owner n1,n3 | n2 healing"
+        rows_in((await typed(node, tmp_path, *LIST)).out)[1]
+        == "board/a | 1.5 | claim | answer, state | board/3/owner | n1,n3 | n2 | healing"
     )

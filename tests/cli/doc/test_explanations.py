@@ -11,7 +11,7 @@ import pytest
 from cluster.cli.doc import roles
 from cluster.examples.poll import Poll
 from cluster.ids import Position
-from tests.cli.stub_cluster import lines_of
+from tests.cli.printed_rows import rows_in
 from tests.cli.terminal import called
 
 NOT_LOGGED = "denied reads and watches are not logged"
@@ -27,13 +27,13 @@ def history():
 
 def printed(history, folder, command, *options):
     (folder / "poll.json").write_text(json.dumps(history))
-    return lines_of(called("doc", command, "poll.json", *options, cwd=folder).out)
+    return rows_in(called("doc", command, "poll.json", *options, cwd=folder).out)
 
 
 def test_a_replay_shows_the_logged_and_the_replayed_outcome(history, tmp_path):
     altered = copy.deepcopy(history)
     altered["commands"][1]["code"] = "REFUSED"
-    assert printed(altered, tmp_path, "replay")[1:3] == ["position what logged replayed", "1.2 code REFUSED OK"]
+    assert printed(altered, tmp_path, "replay")[1:3] == ["position | what | logged | replayed", "1.2 | code | REFUSED | OK"]
 
 
 def test_an_audit_names_its_alteration_and_the_repairs_that_it_cannot_judge(history, tmp_path):

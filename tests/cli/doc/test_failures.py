@@ -7,10 +7,11 @@ import pytest
 from cluster.cli.doc import failures
 from cluster.errors import DocumentFrozen, HandlerFailed, OutcomeUnknown, UnknownFailure
 from cluster.foundation.command_errors import Exit
-from tests.cli.stub_cluster import StubCluster, lines_of
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster
 
-HEADING = "document position time (UTC) command error"
-ADVICE = "fix the cause, then use --repeat, or --dismiss moot space errors duels"
+HEADING = "document | position | time (UTC) | command | error"
+ADVICE = "fix the cause, then use --repeat, or --dismiss | moot space errors duels"
 
 
 def failure(index, **fields):
@@ -35,11 +36,11 @@ def resolved(cluster):
 
 def test_a_listing_describes_each_failure_and_resolves_none(cluster):
     done = cluster.moot("doc failures duels")
-    assert lines_of(done.out) == [
+    assert rows_in(done.out) == [
         HEADING,
-        "duels/a 1.1 1970-01-01 00:01 alarm ring e1",
-        "duels/a 1.2 1970-01-01 00:01 link (people/ann)",
-        "duels/a 1.3 1970-01-01 00:01 5 commands, not kept",
+        "duels/a | 1.1 | 1970-01-01 00:01 | alarm ring | e1",
+        "duels/a | 1.2 | 1970-01-01 00:01 | link (people/ann)",
+        "duels/a | 1.3 | 1970-01-01 00:01 | 5 commands, not kept",
         ADVICE,
     ]
     assert (done.code, resolved(cluster)) == (Exit.DONE, [])
@@ -53,7 +54,7 @@ def test_an_empty_listing_says_so(cluster):
 @pytest.mark.parametrize(("shown", "rest"), [(3, []), (2, ["and 1 more: --json has them all"])])
 def test_a_long_listing_counts_what_it_omits(cluster, monkeypatch, shown, rest):
     monkeypatch.setattr(failures, "SHOWN_MAX", shown)
-    assert lines_of(cluster.moot("doc failures duels").out)[1 + shown :] == [*rest, ADVICE]
+    assert rows_in(cluster.moot("doc failures duels").out)[1 + shown :] == [*rest, ADVICE]
 
 
 def test_a_dismissal_includes_the_commands_that_were_not_kept(cluster):
@@ -65,18 +66,18 @@ def test_a_dismissal_includes_the_commands_that_were_not_kept(cluster):
 @pytest.mark.parametrize(
     ("error", "row"),
     [
-        (HandlerFailed("it broke", error_id="e2"), "(new) 1970-01-01 00:01 alarm ring it broke (error e2)"),
-        (HandlerFailed("it broke"), "(new) 1970-01-01 00:01 alarm ring it broke"),
-        (DocumentFrozen("it is frozen"), "1.1 1970-01-01 00:01 alarm ring it is frozen"),
+        (HandlerFailed("it broke", error_id="e2"), "(new) | 1970-01-01 00:01 | alarm ring | it broke (error e2)"),
+        (HandlerFailed("it broke"), "(new) | 1970-01-01 00:01 | alarm ring | it broke"),
+        (DocumentFrozen("it is frozen"), "1.1 | 1970-01-01 00:01 | alarm ring | it is frozen"),
     ],
 )
 def test_a_repeat_lists_what_remains_and_gives_exit_code_1(cluster, error, row):
     cluster.answers["ResolveFailure"] = lambda request: error if request.position.index == 1 else {}
     done = cluster.moot("doc failures duels --repeat")
-    assert lines_of(done.out) == [
+    assert rows_in(done.out) == [
         HEADING,
-        f"duels/a {row}",
-        "duels/a 1.3 1970-01-01 00:01 5 commands, not kept they can only be dismissed",
+        f"duels/a | {row}",
+        "duels/a | 1.3 | 1970-01-01 00:01 | 5 commands, not kept | they can only be dismissed",
         "1 failed command repeated",
         ADVICE,
     ]

@@ -9,7 +9,8 @@ import pytest
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.errors import PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
-from tests.cli.stub_cluster import StubCluster, lines_of
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster
 
 HEAD = "from moot import Command, Document, anyone, link, on, read\n"
 WIKI = f"""{HEAD}
@@ -111,7 +112,7 @@ def cluster(monkeypatch, tmp_path):
 def test_a_check_lists_every_change_marks_those_of_access_and_makes_none(cluster):
     cluster.write_wiki(DECLARED)
     done = cluster.moot("deploy --check --host Wiki.localhost")
-    assert lines_of(done.out) == [
+    assert rows_in(done.out) == [
         "wiki would change",
         f'code: none -> "{cluster.offered("wiki")}"',
         'edition: none -> "0.7"',
@@ -128,7 +129,7 @@ def test_a_check_lists_every_change_marks_those_of_access_and_makes_none(cluster
         "nothing would differ in 0 documents",
         "nothing was deployed",
     ]
-    assert lines_of(done.err) == ["building the documents ...", "checking wiki ...", "checking search ..."]
+    assert rows_in(done.err) == ["building the documents ...", "checking wiki ...", "checking search ..."]
     assert (done.code, cluster.code, cluster.settings) == (Exit.DONE, {}, {})
 
 
@@ -155,7 +156,7 @@ def test_a_deployed_space_is_compared_with_its_code_settings_and_latest_standing
     cluster.settings["hall"] = {"hosts": ["b.localhost"]}
     assert cluster.moot("deploy hall.py --json").json["urls"] == [], "a space has no settings before it has code"
     assert cluster.moot("deploy hall.py --json").json["urls"] == ["http://b.localhost:7000/"]
-    assert lines_of(cluster.moot("deploy hall.py --check --host b.localhost").out)[0] == "hall would not change"
+    assert rows_in(cluster.moot("deploy hall.py --check --host b.localhost").out)[0] == "hall would not change"
 
     cluster.timeline += [{"plan": {"percent": 10}}, {"plan": {"percent": 50}, "withdrawn": True}]
     assert cluster.moot("deploy hall.py --check --host a.localhost --json").json["spaces"]["hall"]["changes"] == {
@@ -211,7 +212,7 @@ def test_an_early_edition_admits_no_pages_and_says_how_to_close_a_space_that_doe
         f"declare page_spaces in its settings. To close it: moot space settings search {option}"
     )
     if admitted == ["wiki"]:
-        assert warning in lines_of(cluster.moot("deploy").out)
+        assert warning in rows_in(cluster.moot("deploy").out)
     else:
         assert cluster.moot("deploy --json").json["warnings"] == ([warning] if option else [])
     assert cluster.settings == {"search": {"page_spaces": admitted}}

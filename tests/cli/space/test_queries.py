@@ -10,7 +10,8 @@ import pytest
 from cluster.errors import InvalidRequest
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.session.operations import Counted, Found
-from tests.cli.stub_cluster import StubCluster, lines_of, returning, streaming
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster, returning, streaming
 
 
 @pytest.fixture
@@ -20,11 +21,11 @@ def cluster(monkeypatch, tmp_path):
 
 def test_an_aggregate_names_each_measure_once_and_counts_what_is_left_out(cluster):
     cluster.aggregate = returning(Counted(True, 3, 1, {"wins": {"ann": 2, "ben": 1}, "games": 3}))
-    assert lines_of(cluster.moot("space aggregate games Board").out) == [
-        "measure of value",
-        "wins ann 2",
-        "ben 1",
-        "games 3",
+    assert rows_in(cluster.moot("space aggregate games Board").out) == [
+        "measure | of | value",
+        "wins | ann | 2",
+        "ben | 1",
+        "games | 3",
         "3 documents counted",
         "at least 1 document left out: their export fails, or is too large",
     ]
@@ -45,10 +46,10 @@ def test_a_watch_of_an_aggregate_refuses_an_index_and_a_needless_scope(cluster, 
 def test_found_documents_have_a_column_for_each_field(cluster):
     rows = [{"document": "a", "value": {"price": 5}}, {"document": "b", "value": {"price": 7, "title": "tea"}}]
     cluster.find = returning(Found(True, rows, "t1"))
-    assert lines_of(cluster.moot("space find auctions Market.listed").out) == [
-        "document price title",
-        "a 5",
-        "b 7 tea",
+    assert rows_in(cluster.moot("space find auctions Market.listed").out) == [
+        "document | price | title",
+        "a | 5",
+        "b | 7 | tea",
         "2 documents; there are more: --after t1",
     ]
 
@@ -59,5 +60,5 @@ def test_a_feed_prints_each_token_once_and_ends_after_the_requested_number_of_ch
             yield SimpleNamespace(document=key, value=1, after="t1")
 
     cluster.feed = feed
-    lines = lines_of(cluster.moot("space feed games Board --count 2").out)
+    lines = rows_in(cluster.moot("space feed games Board --count 2").out)
     assert list(map(json.loads, lines)) == [{"document": "a", "value": 1, "after": "t1"}, {"document": "b", "value": 1}]

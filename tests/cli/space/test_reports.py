@@ -15,7 +15,8 @@ from cluster.errors import UnknownSpace
 from cluster.foundation.command_errors import Exit
 from cluster.replay.shadow import ShadowResult
 from cluster.tools.local.connections import by_name
-from tests.cli.stub_cluster import StubCluster, lines_of
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster
 from tests.documents.conftest import loaded
 from tests.documents.views import searched_notes
 
@@ -37,7 +38,7 @@ def cluster(monkeypatch, tmp_path):
 
 def test_a_listing_has_a_row_for_each_space(cluster):
     cluster.answers["ListSpaces"] = {"spaces": [CHAT]}
-    assert lines_of(cluster.moot("space list").out)[1:] == ["chat aa 2 ann@staff 1970-01-01 00:01 900"]
+    assert rows_in(cluster.moot("space list").out)[1:] == ["chat | aa | 2 | ann@staff | 1970-01-01 00:01 | 900"]
 
 
 def test_a_space_shows_its_versions_failed_upgrades_types_and_scoped_measures(cluster):
@@ -49,17 +50,17 @@ def test_a_space_shows_its_versions_failed_upgrades_types_and_scoped_measures(cl
         "documents": [{"code_hash": b"\xaa", "documents": 4}],
         "failed_upgrades": [{"document": {"space": "chat", "key": "old"}, "code_hash": b"\xbb"}],
     }
-    assert lines_of(cluster.moot("space show chat").out) == [
-        "chat version 2, code aa, 900 bytes",
-        "version code for at (UTC) documents in memory",
-        "2 aa all 1970-01-01 00:01 4",
+    assert rows_in(cluster.moot("space show chat").out) == [
+        "chat | version 2, code aa, 900 bytes",
+        "version | code | for | at (UTC) | documents in memory",
+        "2 | aa | all | 1970-01-01 00:01 | 4",
         "chat/old kept its code bb: its upgrade failed",
-        "why moot space errors chat; again: moot space retry chat",
-        "channel parameters answer",
-        "(create) any",
-        "record fields",
-        'Mood "calm"',
-        "measure Board.best: for each club moot space aggregate chat Board.best club=KEY",
+        "why | moot space errors chat; again: moot space retry chat",
+        "channel | parameters | answer",
+        "(create) | any",
+        "record | fields",
+        'Mood | "calm"',
+        "measure Board.best: for each club | moot space aggregate chat Board.best club=KEY",
     ]
 
 
@@ -70,18 +71,18 @@ def test_a_space_shows_how_to_query_each_index(cluster):
     described = loaded(source.replace("    @read.export", f"{policy}    @read.export")).schema()
     cluster.answers["GetSpace"] = {"space": CHAT, "schema": json.dumps(described).encode()}
 
-    assert [line for line in lines_of(cluster.moot("space show chat").out) if line.startswith("index")] == [
-        "index Notes.mine: rank, key; for each team; words in text; best matches first; tags in tags "
+    assert [line for line in rows_in(cluster.moot("space show chat").out) if line.startswith("index")] == [
+        "index Notes.mine: rank, key; for each team; words in text; best matches first; tags in tags | "
         "moot space find chat Notes.mine team=KEY text=WORDS",
-        "index Notes.every: rank, key; words in text; tags in tags moot space find chat Notes.every text=WORDS",
-        "index Notes.plain: rank, key moot space find chat Notes.plain",
+        "index Notes.every: rank, key; words in text; tags in tags | moot space find chat Notes.every text=WORDS",
+        "index Notes.plain: rank, key | moot space find chat Notes.plain",
     ]
     assert cluster.moot("space show chat --json").json["schema"]["indexes"]["Notes.mine"] == ["rank"]
 
 
 def test_usage_lists_the_busiest_documents(cluster):
     cluster.answers["GetUsage"] = {"steps": 3000, "documents": [{"name": "lobby", "steps": 3000}]}
-    assert lines_of(cluster.moot("space usage chat").out)[1:3] == ["documents steps", "lobby 3,000"]
+    assert rows_in(cluster.moot("space usage chat").out)[1:3] == ["documents | steps", "lobby | 3,000"]
 
 
 def test_a_deletion_reports_that_it_is_unfinished(cluster):
@@ -120,7 +121,7 @@ def test_a_deployment_reports_its_code_edition_and_warnings(cluster):
     (cluster.folder / "pyproject.toml").write_text('[tool.moot]\ndocument = "chat.py"\nsetings = 1')
     cluster.answers["GetSpace"] = UnknownSpace("no such space")
     cluster.answers |= {"DeploySpace": {"space": CHAT, "changed": True}, "ListSpaces": {}}
-    warning, result, *_ = lines_of(cluster.moot("space deploy chat .").out)
+    warning, result, *_ = rows_in(cluster.moot("space deploy chat .").out)
     assert "did you mean settings" in warning
     assert result == f"chat runs {code_hash(cluster.asked('DeploySpace')[-1].bundle).hex()[:12]} now (deployment 3)"
     done = cluster.moot("space deploy chat . --json").json
@@ -148,7 +149,7 @@ def test_a_local_cluster_gets_a_url_without_a_certificate_and_advice_to_add_a_ro
 @pytest.mark.parametrize(("undecided", "summary"), [(0, "nothing would"), (1, "nothing else would")])
 def test_a_check_without_differences_claims_nothing_about_commands_that_it_could_not_compare(capsys, undecided, summary):
     print_differences([ShadowResult("chat/lobby", undecided=undecided)], {}, [])
-    assert lines_of(capsys.readouterr().out)[-1] == f"{summary} differ in 1 document"
+    assert rows_in(capsys.readouterr().out)[-1] == f"{summary} differ in 1 document"
 
 
 def hold_back(cluster, **losses):
@@ -165,7 +166,7 @@ def test_a_rollback_announces_its_losses_first_and_says_how_to_recover(cluster):
         "advice": "finish the upgrade",
     }
     hold_back(cluster, **losses)
-    assert lines_of(cluster.moot("space rollback chat").out) == [
+    assert rows_in(cluster.moot("space rollback chat").out) == [
         "more viewers see c",
         "documents lose b",
         "documents do not get back the values of a",

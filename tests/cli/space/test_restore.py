@@ -6,7 +6,8 @@ import pytest
 
 from cluster.cli.space import fork, restore
 from cluster.tools.transfer.restoring import Result
-from tests.cli.stub_cluster import StubCluster, lines_of, returning
+from tests.cli.printed_rows import rows_in
+from tests.cli.stub_cluster import StubCluster, returning
 
 LEFT_BEHIND = "left behind: 1 alarm of that state; to restore alarms too, use --with-alarms"
 
@@ -17,7 +18,7 @@ def test_a_restore_covers_the_named_keys_or_else_the_listed_ones(monkeypatch, tm
     cluster.keys = ["ann", "ben"]
     monkeypatch.setattr(restore, "_from_history", returning(Result("unchanged", alarms_left=1)))
     done = cluster.moot(f"space restore timer --at 2026-01-01T12:00 --reason mistake {option}")
-    assert lines_of(done.out) == [f"timer/{key}: unchanged", "timer: 1 unchanged", LEFT_BEHIND]
+    assert rows_in(done.out) == [f"timer/{key}: unchanged", "timer: 1 unchanged", LEFT_BEHIND]
 
 
 def test_a_fork_warns_of_the_alarms_that_its_documents_lack(monkeypatch, tmp_path):
@@ -25,4 +26,4 @@ def test_a_fork_warns_of_the_alarms_that_its_documents_lack(monkeypatch, tmp_pat
     monkeypatch.setattr(fork, "access_to_node", lambda _: cluster.access)
     monkeypatch.setattr(fork, "_fork_space", returning((1, {"ann": Result("created", alarms_left=1)})))
     done = cluster.moot("space fork timer copy --from restored")
-    assert lines_of(done.out) == ["copy has 1 document of timer as they were", LEFT_BEHIND]
+    assert rows_in(done.out) == ["copy has 1 document of timer as they were", LEFT_BEHIND]

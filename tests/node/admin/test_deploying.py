@@ -22,6 +22,7 @@ from cluster.node import code_analysis
 from cluster.node.admin.spaces import deployments
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.local.examples import deploy_examples, example
+from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.membership.founding import a_cluster, comes, prepared
 
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"
@@ -147,27 +148,6 @@ async def test_other_documents_are_served_while_code_is_analysed(tmp_path: Path,
         held.released.set()
         assert (await deployment).changed
         await client.create("large", "a")
-
-
-OVERRIDDEN = """
-from cluster import Command, Document, Principal, anyone, on, read
-
-class Report(Document):
-    gate = anyone
-
-    @read.policy
-    def is_reader(self, who: Principal) -> bool:
-        return True
-
-    @on.message(allow=is_reader)
-    def quote(self, ctx: Command) -> None:
-        pass
-
-class Board(Report):
-    @read.policy
-    def is_reader(self, who: Principal) -> bool:
-        return False
-"""
 
 
 @pytest.mark.slow

@@ -35,7 +35,7 @@ from cluster.shard.storage.memory import MemoryEngine
 from cluster.tools.local.ports import choose_ports
 from tests.node.membership.founding import configured
 from tests.node.membership.registries import OTHER
-from tests.node.skipped_time import run
+from tests.skipped_time import run
 
 pytestmark = pytest.mark.usefixtures("no_peers")
 

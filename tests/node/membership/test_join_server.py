@@ -13,7 +13,7 @@ from cluster.node.membership.join_server import JoinServer
 from cluster.node.transport.initial_settings import InitialSettings
 from cluster.router.auth import audit
 from tests.node.membership.registries import NOW_MS, OTHER, OWN, core_with, introduction_from, member
-from tests.node.skipped_time import run
+from tests.skipped_time import run
 
 SECRETS = SimpleNamespace(number=0, text="", authority=b"")
 NODE = CertificateIdentity("moot://c/node/n2", b"key")

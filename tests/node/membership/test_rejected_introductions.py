@@ -16,7 +16,7 @@ from cluster.node.membership.membership import FIND_RETRY_S, Membership
 from cluster.node.transport.introduction import IntroductionResponse
 from tests.node.membership.founding import PORTS, configured
 from tests.node.membership.registries import OWN, core_with, directory_of, introduction_from, member
-from tests.node.skipped_time import run, run_for
+from tests.skipped_time import run, run_for
 
 LISTED = tuple(InitialNode(name, name, *PORTS) for name in ("n1", "n2", "n3"))
 

@@ -9,7 +9,7 @@ from cluster.node.membership.split_brain import CONTESTED, PROBE_INTERVAL_S, PRO
 from cluster.node.transport.peer_wire import NameClaim
 from cluster.shard.map.nodes import MembershipState
 from tests.node.membership.registries import OTHER, OWN, core_with, directory_of, introduction_from, member
-from tests.node.skipped_time import run_for
+from tests.skipped_time import run_for
 
 SEED = ("seed", 7401)
 PAIR = (member("n1"), member("n2"))

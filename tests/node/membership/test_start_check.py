@@ -17,7 +17,7 @@ from cluster.node.membership.start_check import CHECK_S, ask_to_start
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.membership.founding import PORTS, configured
 from tests.node.membership.registries import OWN
-from tests.node.skipped_time import elapsed_s, run
+from tests.skipped_time import elapsed_s, run
 
 PERMISSION = JoinResponse(OWN, ClusterMetadata(), b"")
 SILENCE = object()

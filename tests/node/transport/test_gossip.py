@@ -28,8 +28,8 @@ from cluster.node.transport import gossip
 from cluster.node.transport.gossip import GossipTransport, clock_ms
 from cluster.tools.local.ports import choose_ports
 from tests.listening import TIMEOUT_S
-from tests.node.skipped_time import run
 from tests.node.transport.recorder import HOST, eventually
+from tests.skipped_time import run
 
 QUICK = GossipConfig(
     probe_interval_ms=200, probe_timeout_ms=80, gossip_interval_ms=20, sync_interval_ms=3_000, reconnect_interval_ms=400

@@ -10,7 +10,7 @@ from cluster.node.transport import introduction
 from cluster.node.transport.dialling import SLOW_LOOKUP_MS, dial
 from cluster.node.transport.patience import note_progress, patience, suspended
 from cluster.node.transport.peer_wire import HELLO_BYTES_MAX, Refused, encode_opening
-from tests.node.skipped_time import elapsed_s, run
+from tests.skipped_time import elapsed_s, run
 
 
 def expiry_of(work, seconds=2):

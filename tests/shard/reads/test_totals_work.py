@@ -148,16 +148,21 @@ def test_the_rest_after_work_for_live_queries_grows_with_its_duration_and_the_wa
     assert leader.totals.deadline_ms == leader.now_ms + totals.REST_FACTOR * 3 * 2
 
 
-@pytest.mark.parametrize(("rounds", "restarts"), [(1, False), (2, True)])
-def test_an_unfinished_page_is_forgotten_after_a_whole_round_without_its_query(rounds, restarts, monkeypatch):
+def begin_page(monkeypatch):
+    """Return a leader with an unfinished page, its query, and the turns that a whole page takes."""
     monkeypatch.setattr(index_pages, "STEP_COST", 1)
     monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
     leader = Leader()
     leader.count()
     query = leader.make_query("Lines.ranked", b"{}")
     turns = next(turn for turn in range(99) if leader.totals.answer(query))
-
     assert leader.totals.answer(query) is None
+    return leader, query, turns
+
+
+@pytest.mark.parametrize(("rounds", "restarts"), [(1, False), (2, True)])
+def test_an_unfinished_page_is_forgotten_after_a_whole_round_without_its_query(rounds, restarts, monkeypatch):
+    leader, query, turns = begin_page(monkeypatch)
     for _ in range(rounds):
         leader.totals.housekeep()
     assert next(turn for turn in range(99) if leader.totals.answer(query)) == turns - (not restarts)
@@ -256,13 +261,7 @@ def test_a_feed_with_an_open_gate_keeps_its_pins_across_a_deployment():
 
 
 def test_a_deployment_restarts_unfinished_pages_and_retries_their_queries(monkeypatch):
-    monkeypatch.setattr(index_pages, "STEP_COST", 1)
-    monkeypatch.setattr(index_pages, "ENTRIES_AT_ONCE", 1)
-    leader = Leader()
-    leader.count()
-    query = leader.make_query("Lines.ranked", b"{}")
-    turns = next(turn for turn in range(99) if leader.totals.answer(query))
-    assert leader.totals.answer(query) is None
+    leader, query, turns = begin_page(monkeypatch)
     leader.settle()
 
     leader.deploy(DOUBLED)

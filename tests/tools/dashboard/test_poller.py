@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from cluster.errors import Unavailable
 from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.poller import ROUTES_KEPT_S, MetricsPoller
-from tests.node.skipped_time import elapsed_s, run_for
+from tests.skipped_time import elapsed_s, run_for
 from tests.tools.stub_nodes import StubNodes
 
 

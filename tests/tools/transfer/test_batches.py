@@ -9,24 +9,10 @@ from cluster.node.system_document import COMMAND_TIMEOUT_MS
 from cluster.tools.transfer.batches import ImportBatcher
 from cluster.tools.transfer.calls import Report
 from cluster.v1.admin_pb2 import ImportDocumentsResponse
+from tests.skipped_time import elapsed_s, run
 
 LATE = {"reason": Unavailable.reason, "retryable": True}
 TIMEOUT_S = COMMAND_TIMEOUT_MS / 1000
-
-
-class SkippingLoop(asyncio.SelectorEventLoop):
-    """An event loop without I/O, whose clock skips to the next timer."""
-
-    def __init__(self):
-        super().__init__()
-        self._now_s, self._selector.select = 0.0, self._skip
-
-    def _skip(self, timeout):
-        self._now_s += timeout
-        return []
-
-    def time(self):
-        return self._now_s
 
 
 def run_import(count, respond):
@@ -35,13 +21,12 @@ def run_import(count, respond):
     async def admin(method, space, documents):
         return ImportDocumentsResponse(results=await respond([each["key"] for each in documents]))
 
-    async def run():
+    async def add_all():
         async with ImportBatcher(admin, "slow", report, dry_run=False) as batches:
             for line in range(count):
                 await batches.add(line, {"key": line, "arguments": b"{}"})
 
-    with asyncio.Runner(loop_factory=SkippingLoop) as runner:
-        runner.run(run())
+    run(add_all())
     return report
 
 
@@ -51,7 +36,7 @@ def test_batches_are_as_large_as_the_constructor_allows(constructor_s, largest):
 
     async def construct_in_order(keys):
         nonlocal busy_until_s
-        now_s, results = asyncio.get_running_loop().time(), []
+        now_s, results = elapsed_s(), []
         sizes.append(len(keys))
         for key in keys:
             busy_until_s = max(busy_until_s, now_s) + (0 if key in created else constructor_s)

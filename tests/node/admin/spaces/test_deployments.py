@@ -11,6 +11,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.node.admin.spaces import deployments
 from cluster.shard.storage.engine import Batch, Family
+from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import OPERATOR, Admin
 from tests.node.core.roles import help_desk
 
@@ -37,25 +38,6 @@ REMIND = """
     @on.alarm
     def remind(self, ctx: Command) -> None:
         pass
-"""
-OVERRIDDEN = """
-from cluster import Command, Document, Principal, anyone, on, read
-
-class Report(Document):
-    gate = anyone
-
-    @read.policy
-    def is_reader(self, who: Principal) -> bool:
-        return True
-
-    @on.message(allow=is_reader)
-    def quote(self, ctx: Command) -> None:
-        pass
-
-class Board(Report):
-    @read.policy
-    def is_reader(self, who: Principal) -> bool:
-        return False
 """
 
 
