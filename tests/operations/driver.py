@@ -152,6 +152,7 @@ class Driver:
                 return
             for document in self._documents:
                 document.may_lose(named)
+                document.narrow(self._version.wide - version.wide)
             await self._node.json(f"{command} --drop-fields")
         self._timeline.append(version)
 
@@ -167,7 +168,6 @@ class Driver:
         left_out = done.json["left_out"]
         assert self._version.container == "list" or not left_out, "only a list that has changed may be skipped"
         untraceable = [each for each in self._version.names if each.is_recovered and each not in declared]
-        untraceable += [each for each in self._version.names if each.is_widened and each not in self._version.wide]
         for document in self._documents:
             in_lists = self._version.of_kind("Item") if document.key in left_out else []
             document.restore_fields(self._version, [*untraceable, *in_lists])
@@ -199,7 +199,7 @@ class Driver:
         made = (await self._moot(f"doc fork {SPACE}/{source.key} {at} --to {SPACE}/{copy.key}"))["made"]
         copy.create(state)
         copy.see(State(Position(**made), state.version, state.values, state.deployments))
-        copy.may_lose(self._interrupted_since(state))
+        self._catch_up(copy, state)
         self._documents.append(copy)
 
     async def _put_back(self, document: Document, state: State) -> None:
@@ -207,8 +207,14 @@ class Driver:
             document.restore(state, self._version, self._interrupted_since(state))
         else:
             document.create(state)
-            document.may_lose(self._interrupted_since(state))
+            self._catch_up(document, state)
         await self._see(document)
+
+    def _catch_up(self, document: Document, state: State) -> None:
+        """Tell the model of the code changes that a new copy of an earlier state has missed."""
+        document.may_lose(self._interrupted_since(state))
+        for before, after in self._changes_since(state):
+            document.narrow(before.wide - after.wide)
 
     # -- histories
 
@@ -235,8 +241,12 @@ class Driver:
 
     def _interrupted_since(self, state: State) -> set[Field]:
         """Return the fields of a state that a later version has lacked or narrowed."""
-        steps = list(pairwise([state.version, *self._timeline[state.deployments :]]))
-        return {each for each in state.version.names for before, after in steps if not after.holds(each, before)}
+        changes = self._changes_since(state)
+        return {each for each in state.version.names for before, after in changes if not after.holds(each, before)}
+
+    def _changes_since(self, state: State) -> list[tuple[Version, Version]]:
+        """Return the code before and after each deployment and rollback since a state."""
+        return list(pairwise([state.version, *self._timeline[state.deployments :]]))
 
     def _pick(self) -> Document:
         weights = [*USE_WEIGHTS, *[USE_WEIGHTS[-1]] * (len(self._documents) - len(KEYS))]

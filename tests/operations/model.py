@@ -48,10 +48,13 @@ class Document:
     _held: dict[Slot, str] = field(default_factory=dict)
     _cleared: dict[Slot, int] = field(default_factory=dict)
     """For each slot that a client has cleared, the number of states until then."""
+    _narrowed: set[Slot] = field(default_factory=set)
+    """The slots whose last value a rollback may have dropped from a wide field. Only a wide field can take it back."""
 
     def create(self, copied: State | None = None) -> None:
         self.exists = True
         self.owed = {}
+        self._narrowed = set()
         self._held = {} if copied is None else copied.values
         self.allowed = {slot: {value} for slot, value in self._held.items()}
 
@@ -66,6 +69,10 @@ class Document:
         for slot, values in self.allowed.items():
             if slot[0] in fields:
                 values.add(EMPTY)
+
+    def narrow(self, fields: Collection[Field]) -> None:
+        """Note that a rollback has taken the wide type from these fields."""
+        self._narrowed |= {slot for slot, value in self._held.items() if slot[0] in fields and value != EMPTY}
 
     def restore(self, state: State, version: Version, interrupted: Collection[Field]) -> None:
         """Give the document the values of an earlier state, under the code `version`.
@@ -87,7 +94,8 @@ class Document:
     def restore_fields(self, version: Version, skipped: Collection[Field]) -> None:
         """Recover the values that are owed. Any other empty slot may get an old value of a field that had one of its names."""
         for slot in version.slots:
-            if slot in self.owed and slot[0] not in skipped:
+            fits = slot not in self._narrowed or slot[0] in version.wide
+            if slot in self.owed and fits and slot[0] not in skipped:
                 self.allowed[slot] = {self.owed.pop(slot)}
             elif EMPTY in (allowed := self.allowed.setdefault(slot, {EMPTY})):
                 allowed |= self._revivable(slot)
@@ -112,6 +120,7 @@ class Document:
             assert value in allowed, f"{where} has the value {value!r} instead of {allowed}"
             if value != EMPTY:
                 self.owed.pop(slot, None)
+                self._narrowed.discard(slot)
             elif self._held.get(slot, EMPTY) != EMPTY:
                 self.owed[slot] = self._held[slot]
         self._held = state.values

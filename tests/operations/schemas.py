@@ -64,13 +64,11 @@ class Field:
     kind: a key of `NAMES`.
     names: every name that it has had in any version.
     is_recovered: whether a version has brought it back under a new name after its removal.
-    is_widened: whether a version has renamed it and widened its type, which a rollback cannot undo.
     """
 
     kind: str
     names: set[str] = field(default_factory=set)
     is_recovered: bool = False
-    is_widened: bool = False
 
     @property
     def slots(self) -> list[Slot]:
@@ -197,7 +195,6 @@ class Author:
     def _keep(self, version: Version) -> Version:
         for each, name in version.names.items():
             each.names.add(name)
-            each.is_widened |= each in version.wide
         self.versions.append(version)
         return version
 
