@@ -36,6 +36,7 @@ def find_assignments(source):
     return found
 
 
+@pytest.mark.slow
 def test_no_other_module_assigns_to_a_field_of_a_replica():
     found = {}
     for path in sorted(CLUSTER.rglob("*.py")):
