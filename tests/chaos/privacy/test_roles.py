@@ -2,6 +2,7 @@
 
 import random
 import re
+from itertools import groupby
 
 import pytest
 
@@ -14,13 +15,22 @@ from cluster.documents.api.roles import Role
 from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Attended, Unattended
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import deployed
-from tests.seeds import first_seed
+from tests.seeds import extended, first_seed
+
+
+def one_history_each(cells):
+    """One cell for each probe of each guard. The histories take turns."""
+    groups = [list(group) for _, group in groupby(cells, lambda cell: (cell.guard, cell.probe))]
+    return [group[place % len(group)] for place, group in enumerate(groups, first_seed())]
 
 
 @pytest.mark.slow
-def test_access_follows_the_organization():
+@pytest.mark.parametrize("histories", ["one", extended("others")])
+def test_access_follows_the_organization(histories):
     matrix = Matrix(first_seed())
-    matrix.run_revocations(sampled_cells(random.Random(matrix.seed)))
+    cells = sampled_cells(random.Random(matrix.seed))
+    in_ci = one_history_each(cells)
+    matrix.run_revocations(in_ci if histories == "one" else [cell for cell in cells if cell not in in_ci])
     assert not matrix.failures, (
         f"moot chaos privacy --seed {matrix.seed} --case '{matrix.failures[0].case}'\n{matrix.failures[0]}"
     )
