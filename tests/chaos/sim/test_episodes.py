@@ -67,7 +67,6 @@ IN_CI = (
     "uninformed-survivor",
     "base-over-failed-replica",
     "factor-one-to-three",
-    "raised-factor-restored",
 )
 """The episodes for which CI has time. The extended tier runs the others."""
 

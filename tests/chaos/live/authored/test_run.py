@@ -126,6 +126,7 @@ def test_a_test_of_the_guide_runs_as_printed(tmp_path: Path) -> None:
     assert not list((tmp_path / "temporary").iterdir())
 
 
+@pytest.mark.extended
 def test_regions_delay_every_message_even_after_a_fault_has_healed(tmp_path: Path) -> None:
     variables = prepared(tmp_path)
     schedule = Schedule(seconds=3, faults=[PlannedFault(at_s=0.1, for_s=0.2, delay="all", ms=5)])
