@@ -1,14 +1,21 @@
-"""Tests that large states are freed completely, in portions, and that only a few wait."""
+"""Tests that large states and inputs are freed completely, in portions, and that only a few wait."""
 
+import gc
 import itertools
+import json
 import sys
 from collections import deque
+from functools import partial
 
 import pytest
 
 from cluster.documents.discarded import DISCARDED, STATES_MAX, DiscardedStates
+from cluster.documents.http.requests import Request, encode_request
+from cluster.documents.meter import METER
+from cluster.documents.runtime import HTTP_CHANNEL, Code
 from cluster.documents.state import Journal, StateRoot, field_spec, root
 from tests.documents.conftest import Stage
+from tests.documents.pauses import interleave, pausing
 
 SOURCE = """
 from moot import Command, Document, Record, Table, anyone, field, on
@@ -69,3 +76,65 @@ def test_a_state_waits_only_if_it_is_large_and_there_is_room(monkeypatch, enable
     monkeypatch.setattr(DISCARDED, "waiting", deque())
     state.unlink()
     assert len(DISCARDED.waiting) == waiting
+
+
+LOADING = """
+from moot import Command, Document, Record, Refused, Request, anyone, field, on
+class Row(Record):
+    cells: list[int]
+class Sheet(Document):
+    gate = anyone
+    rows: list[Row] = field.public()
+    @on.message
+    def ignore(self, ctx: Command, rows: list[Row]) -> None:
+        pass
+    @on.message
+    def refuse(self, ctx: Command, rows: list[Row]) -> None:
+        self.rows.append(rows[0])
+        raise Refused("no")
+    @on.message
+    def keep_one(self, ctx: Command, rows: list[Row]) -> None:
+        self.rows.append(rows[0])
+    @on.message
+    def keep_all(self, ctx: Command, rows: list[Row]) -> None:
+        self.rows = rows
+    @on.http("/load")
+    def post(self, ctx: Command, request: Request) -> None:
+        request.json(list[Row])
+    @on.message
+    def mark(self, ctx: Command) -> None:
+        for row in self.rows:
+            row.cells.append(0)
+"""
+ROWS = [{"cells": [number]} for number in range(3)]
+
+
+@pytest.mark.parametrize("in_portions", [False, True])
+@pytest.mark.parametrize(
+    ("channel", "kept"), [("ignore", 0), ("refuse", 0), ("keep_one", 1), ("keep_all", 3), (HTTP_CHANNEL, 0)]
+)
+def test_the_input_of_a_paused_command_is_freed_by_reference_counting(monkeypatch, channel, kept, in_portions):
+    monkeypatch.setattr(DISCARDED, "enabled", in_portions)
+    sheet = Stage(LOADING)
+    sheet.create()
+    row_class = sheet.instance.tree.type_of("rows").item.record
+    arguments = {"rows": ROWS}
+    if channel == HTTP_CHANNEL:
+        arguments = json.loads(encode_request(Request("POST", "/load", body=json.dumps(ROWS).encode())))
+
+    gc.freeze()  # so that only the command's objects are searched
+    gc.disable()
+    try:
+        with pausing():
+            (outcome,) = interleave([partial(sheet.run, channel, **arguments)])
+        METER.release()
+        while DISCARDED.waiting:
+            DISCARDED.free_portion()
+        assert sum(type(each) is row_class for each in gc.get_objects()) == kept
+    finally:
+        gc.enable()
+        gc.unfreeze()
+
+    assert outcome.code is (Code.REFUSED if channel == "refuse" else Code.OK)
+    changes = sheet.run("mark").changes
+    assert len(changes.operations if changes else ()) == kept, "the rows in the state still report their writes"

@@ -25,6 +25,7 @@ from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
 from cluster.documents.state.blob_store import sent_form
 from cluster.documents.state.json_coercion import coerce_json
+from cluster.documents.state.node import Node
 from cluster.documents.state.record_redaction import public_form, redactor_of
 from cluster.documents.state.types import NoneType
 from cluster.documents.state.values.blob import naming_uploads, uploads_in
@@ -118,9 +119,12 @@ class Channel:
             if name in given:
                 raw = given[name]
                 try:
-                    members[name] = self._sent[name](parameter.type.from_json(raw))
+                    value = parameter.type.from_json(raw)
+                    members[name] = self._sent[name](value)
                 except (TypeError, ValueError, InvalidName) as error:
                     raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}") from None
+                if isinstance(value, Node):
+                    value._moot_unlink()
             elif parameter.required:
                 raise InvalidPayload(f"{self.name or 'construct'} requires the parameter {name!r}", parameters="other")
 

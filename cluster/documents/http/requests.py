@@ -231,10 +231,13 @@ class Request:
         if METER.semantics >= NESTED_JSON:
             value = without_unknown(wanted, value)
         try:
-            return _convert_json(wanted, value)
+            converted = _convert_json(wanted, value)
         except (TypeError, ValueError, InvalidName):
             path = _misfit(wanted, value) if METER.semantics >= NESTED_JSON else ""
             raise BadRequest(f"the body does not fit {wanted.name}{path and f': {path}'}") from None
+        if METER.inputs is not None:
+            METER.inputs.append(converted)
+        return converted
 
     def _json_value(self, *, exact: bool) -> Any:
         text = self.body
