@@ -27,7 +27,7 @@ from tests.documents.conftest import loaded
 from tests.documents.state.sparse_records import HOLDERS, Sheets
 from tests.end_to_end import wire_calls
 from tests.router.live_serving import socket
-from tests.seeds import first_seed, share
+from tests.seeds import extended, first_seed
 
 pytestmark = pytest.mark.slow
 
@@ -124,16 +124,25 @@ def peak_bytes(node):
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]) * 1024
 
 
-@pytest.mark.parametrize("seed", share(range(first_seed(), first_seed() + len(HOLDERS)), 2))
-async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, tmp_path):
+@pytest.mark.parametrize(
+    ("seed", "pin", "expanded_mib"),
+    [
+        (first_seed(), FORMAT, 2),
+        (first_seed() + 1, None, 2),
+        *[extended((first_seed() + at, FORMAT, 4)) for at in range(len(HOLDERS))],
+    ],
+)
+async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, pin, expanded_mib, tmp_path):
     sheets = Sheets(seed)
     row_bytes = len(loaded(sheets.source).check("load", msgspec.json.encode({"rows": sheets.empty(1)})))
-    count = 4 * REQUEST_BYTES_MAX // row_bytes
+    count = (expanded_mib << 20) // row_bytes
     allowed = sheets.empty(count)
     async with LiveCluster(tmp_path / "cluster", 1, shards=1, http=True) as live:
-        await live.deploy_bundle("sheets", from_source(sheets.source).pinned(FORMAT).encode())
+        await live.deploy_bundle("sheets", from_source(sheets.source).pinned(pin).encode())
         transports = Transports(live, "sheets", sheets.source)
         ways = [transports.generic, transports.typed, transports.session, transports.websocket, transports.http]
+        if pin is None:  # its HTTP bodies have no such limit, and the other transports do not depend on the edition
+            ways = [transports.generic]
         for send in ways:
             assert await send(ALICE, send.__name__, sheets.empty(1)) == ""
         idle = peak_bytes(transports.node)
