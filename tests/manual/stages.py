@@ -104,6 +104,9 @@ SECURE: Final = dict.fromkeys(
         "moot space restore ledger",
         "moot doc erase chat/",
         "moot doc show ledger/acme",
+        # After the page's moves, the larger cluster would wait half a minute to rebalance.
+        "moot shards replicate",
+        "moot status --wait-healthy --timeout 3600",
     ),
     True,
 )

@@ -293,7 +293,10 @@ async def test_only_a_malformed_update_closes_the_socket(site, page):
         assert await close_code(raw) == TRY_AGAIN
 
 
-async def test_a_socket_is_read_no_faster_than_its_updates_are_committed(site):
+async def test_a_socket_is_read_no_faster_than_its_updates_are_committed(site, monkeypatch):
+    # Each pending update waits once for the compaction. The total patience stays the same.
+    monkeypatch.setattr(websocket, "LOG_FULL_DELAY_S", websocket.LOG_FULL_DELAY_S / 10)
+    monkeypatch.setattr(websocket, "LOG_FULL_ATTEMPTS", websocket.LOG_FULL_ATTEMPTS * 10)
     filled, count = await fill_log(site), 3 * websocket.PENDING_MAX
     async with raw_socket(site) as raw:
         for _ in range(count):
