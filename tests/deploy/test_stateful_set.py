@@ -40,7 +40,39 @@ async def increment(pods, ordinal=0):
     return json.loads(await succeed(pods, "doc", "send", "counter/hits", "add", "--json", ordinal=ordinal))["answer"]
 
 
+async def scale_down(pods):
+    """Remove pod 4 with its volume, and pod 3 without it. Return the names of their nodes."""
+    names = []
+    for ordinal in (4, 3):
+        names.append(pods.node_of(ordinal))
+        await succeed(pods, "node", "decommission", names[-1])
+        assert "NODE_REMOVED" in await pods.wait_for_exit(ordinal)
+    pods.start_container(3)
+    assert "NODE_REMOVED" in await pods.wait_for_exit(3), "the same pod must not undo its decommissioning"
+    pods.delete_pod(3)
+    pods.delete_pod(4)
+    pods.delete_volume(4)
+    return names
+
+
+def predecessors(pods, ordinal):
+    """The names of the earlier nodes whose files a pod's volume has kept."""
+    return sorted(json.loads(each.read_text())["node_id"] for each in pods.volume(ordinal).glob("predecessors/*/IDENTITY"))
+
+
 @pytest.mark.slow
+@pytest.mark.parametrize("pods", [[""] * 5], indirect=True, ids=["no zones"])
+async def test_removed_pods_join_again_with_kept_and_deleted_volumes(pods):
+    await pods.create_pods(3, 4)
+    assert await scale_down(pods) == ["moot-4", "moot-3"]
+
+    await pods.create_pods(3, 4)
+    assert [await increment(pods, 3), await increment(pods, 4)] == [1, 2]
+    assert {pods.node_of(3), pods.node_of(4)}.isdisjoint(["moot-3", "moot-4"])
+    assert predecessors(pods, 3) == ["moot-3"]
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("pods", [[""] * 5], indirect=True, ids=["no zones"])
 async def test_scaling_works_repeatedly_with_kept_and_deleted_volumes(pods):
     names = []
@@ -48,20 +80,11 @@ async def test_scaling_works_repeatedly_with_kept_and_deleted_volumes(pods):
         await pods.create_pods(3, 4)
         assert len((await settle(pods))["nodes"]) == 5
         assert await increment(pods, 3) == cycle
-        for ordinal in (4, 3):
-            names.append(pods.node_of(ordinal))
-            await succeed(pods, "node", "decommission", names[-1])
-            assert "NODE_REMOVED" in await pods.wait_for_exit(ordinal)
-        pods.start_container(3)
-        assert "NODE_REMOVED" in await pods.wait_for_exit(3), "the same pod must not undo its decommissioning"
-        pods.delete_pod(3)
-        pods.delete_pod(4)
-        pods.delete_volume(4)
+        names += await scale_down(pods)
 
     assert names[:2] == ["moot-4", "moot-3"]
     assert len(set(names)) == 6
-    kept = [json.loads(each.read_text())["node_id"] for each in pods.volume(3).glob("predecessors/*/IDENTITY")]
-    assert sorted(kept) == sorted([names[1], names[3]])
+    assert predecessors(pods, 3) == sorted([names[1], names[3]])
     assert len((await settle(pods))["nodes"]) == 3
 
 

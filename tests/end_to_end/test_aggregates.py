@@ -70,6 +70,7 @@ async def test_pages_of_an_index_have_the_documents_of_all_shards_in_order(live:
             await client.find("offers", "Market.listed", {"closed": False}, start="cheap")
 
 
+@pytest.mark.extended
 async def test_a_watched_page_continues_after_a_leader_was_killed(live: LiveCluster) -> None:
     await live.deploy("watched", Path(cluster.examples.market.__file__))
     async with live.client(principal="ann@acme") as client:

@@ -17,6 +17,7 @@ BOT = "bot@acme"
 WORDS = ("It ", "depends", ".")
 
 
+@pytest.mark.extended
 async def test_an_answer_given_while_the_leader_is_killed_is_applied_once(live: LiveCluster) -> None:
     """A worker streams tokens, and the leader is killed meanwhile. Another worker gets the same ask, but only one answer
     counts.

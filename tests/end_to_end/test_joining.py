@@ -77,6 +77,7 @@ async def ends(live: LiveCluster, node: LocalNode) -> tuple[int, str]:
     return found[0], live.local.log_path(node).read_text()[-3_000:]
 
 
+@pytest.mark.extended
 async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(live: LiveCluster) -> None:
     """Two nodes are added, and then the first two are removed. The system shard moves too. Clients write all the time."""
     n1, n2, n3 = live.nodes
@@ -103,8 +104,6 @@ async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(live: Liv
             code, words = await ends(live, node)
             assert code == Exit.OPERATOR
             assert "NODE_REMOVED" in words
-            live.local.start(node, ["--removed-exit-code", "78"])
-            assert (await ends(live, node))[0] == 78
             await stands(live, node.node_id, None)
             live.local.forget(node)
         assert [node.node_id for node in live.nodes] == ["n3", "n4", "n5"]
@@ -255,6 +254,8 @@ async def test_a_decommission_moves_everything_automatically(tmp_path: Path) -> 
             assert code == Exit.OPERATOR
             live.local.refresh()
             assert n1 not in live.nodes, "otherwise `moot up` would start the removed node again"
+            live.local.start(n1, ["--removed-exit-code", "78"])
+            assert (await ends(live, n1))[0] == 78
             await load.flows()
             await load.settle()
             assert await load.verify() > 0

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster
 from cluster.foundation.command_errors import Exit
 from tests.end_to_end.clusters import moot_tells, run_moot
 
 
+@pytest.mark.extended
 async def test_a_single_node_becomes_a_cluster_that_survives_its_loss(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
         await live.deploy("ledger", LEDGER)

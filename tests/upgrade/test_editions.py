@@ -25,7 +25,7 @@ UNPINNED = "0.5"
 PIN = f'# moot: edition = "{NEWEST}"\n'
 
 
-@pytest.mark.parametrize("release", share(earlier_releases()[::-1], 2), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", share(earlier_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
 async def test_spaces_get_an_edition_that_the_cluster_has_and_keep_it(tmp_path, release, code, monkeypatch):
     live = MixedCluster(tmp_path / "cluster", 1, shards=1)
     live.code, live.patch = code, monkeypatch

@@ -106,6 +106,7 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
         await check_replicas(live)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
 async def test_a_cluster_in_three_regions_is_upgraded_under_load(tmp_path, release, code, monkeypatch):
     """Nodes behave differently once they measure a long round trip, so old ones must cope with more than on loopback."""

@@ -46,9 +46,16 @@ async def play(live, scenarios, pages, workers):
 
 @pytest.mark.timeout(300)
 async def test_every_tab_shows_each_reply_exactly(project, tmp_path):
+    async with LiveCluster(tmp_path, nodes=1, shards=1, http=True) as live:
+        await live.deploy("chats", DOCUMENT)
+        await play(live, [*SCENARIOS, "outdated", "overload", "refusal"], project, project)
+
+
+@pytest.mark.extended
+async def test_a_reply_survives_the_loss_of_its_leader_and_of_its_worker(project, tmp_path):
     async with LiveCluster(tmp_path, shards=1, http=True) as live:
         await live.deploy("chats", DOCUMENT)
-        await play(live, [*SCENARIOS, "outdated", "overload", "refusal", "leader", "worker"], project, project)
+        await play(live, ["leader", "worker"], project, project)
 
 
 async def test_late_pages_and_the_workers_costs_and_log(project, tmp_path):
