@@ -92,7 +92,7 @@ async def etcd_cluster(folder: Path, topology: Topology) -> AsyncIterator[etcd.E
         yield cluster
 
 
-async def _route_etcd(advertised: Sequence[int], receiver: str, reader: asyncio.StreamReader) -> Route:
+async def _route_etcd(advertised: Sequence[int], receiver: str, reader: asyncio.StreamReader, _port: int) -> Route:
     """Find the route of a connection from its first request. Health probes name no sender, and are not delayed."""
     head = await reader.readuntil(b"\r\n\r\n")
     named = ETCD_SENDER.search(head)

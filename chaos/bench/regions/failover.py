@@ -25,7 +25,7 @@ class _RelayedMoot(MootContender):
         self._network = network
 
     async def kill(self, member: int) -> None:
-        self._network.close(self._live.nodes[member].node_id)
+        await self._network.close(self._live.nodes[member].node_id)
         await super().kill(member)
 
     async def start(self, member: int) -> None:

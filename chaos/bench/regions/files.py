@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import time
 from contextlib import closing
@@ -38,7 +37,7 @@ NEARBY: Final = NODES[-1]
 async def measure_files(folder: Path, say: ProgressCallback, plan: Plan) -> dict[str, Any]:
     """Return the durations through the node in the client's region, and over a direct connection to the leader."""
 
-    async def to_leader(_: asyncio.StreamReader) -> Route:
+    async def to_leader(*_: object) -> Route:
         return Route((NEARBY, LEADER), (LEADER, NEARBY))
 
     async with moot_cluster(folder) as (live, network):

@@ -83,7 +83,7 @@ async def _fill(live: LiveCluster, size: int) -> None:
 async def time_stream(relay: Relay, way: DirectedLink, size: int) -> float:
     """Return the seconds that `size` bytes take on an established TCP connection. Its ends run in threads."""
 
-    async def route(_: asyncio.StreamReader) -> Route:
+    async def route(*_: object) -> Route:
         return Route(way, way[::-1])
 
     with socket.create_server((HOST, 0)) as listener:

@@ -8,6 +8,7 @@ tested_cluster.py         the interface to the cluster under test, which has two
     running_cluster.py    an existing cluster, which supports only the faults that its operators allow
 network.py                a fault-injecting proxy for the traffic between nodes
 relay.py                  the TCP relay on which that proxy is built
+callers.py                how that proxy finds the node that has dialled a connection
 links.py                  the model of one directed link, given the topology and the faults
 actors.py                 the actors and workers, each with its own client
 web.py                    sends an actor's HTTP requests

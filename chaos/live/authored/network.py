@@ -2,9 +2,10 @@
 
     n1  --->  advertised ports of n2 (this proxy)  --->  ports on which n2 listens
 
-A Raft connection carries frames only from the node that dialled, and starts with that node's name. "n1 > n2" therefore means
-all traffic on connections from n1 to n2. Every gossip packet names its sender. A datagram is forwarded from its sender's
-advertised port, so that the reply also passes through the proxy.
+The proxy finds a sender by its source port, because the traffic of a secure cluster is encrypted. A datagram comes from its
+sender's gossip port, and is forwarded from the advertised one, so that the reply also passes through the proxy. A connection
+belongs to the process that holds its socket. A Raft connection carries frames only from the node that dialled, so "n1 > n2"
+means all traffic on such connections from n1 to n2.
 
 While a node is down, its advertised ports refuse connections, like those of a dead process.
 """
@@ -12,62 +13,21 @@ While a node is down, its advertised ports refuse connections, like those of a d
 from __future__ import annotations
 
 import asyncio
-import struct
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Final
 
-import msgspec
-
+from chaos.live.authored.callers import find_caller
 from chaos.live.authored.relay import Relay, Route
 from chaos.plans.topology import Topology
 from cluster.foundation.config import InitialNode
-from cluster.gossip.messages import STREAM_BYTES_MAX
 from cluster.ids import NodeId
-from cluster.node.transport.peer_wire import HELLO_BYTES_MAX, FrameDecoder, Hello, Introduction, decode_opening
 from cluster.tools.local.local_cluster import LocalCluster, LocalNode
 from cluster.tools.local.ports import HOST, choose_ports
 
-CHECKSUM_BYTES: Final = 4
-SENDER_FIELD: Final = 4
-"""The index of the sender field in a gossip packet; see `cluster.gossip.messages`."""
-LENGTH: Final = struct.Struct("<I")
-
-
-def sender_of(packet: bytes) -> str:
-    """Return the sender of a gossip packet. Raises msgspec.DecodeError or IndexError if the packet is malformed."""
-    fields = msgspec.msgpack.decode(packet[CHECKSUM_BYTES:], type=list[msgspec.Raw])
-    return msgspec.msgpack.decode(fields[SENDER_FIELD], type=str)
-
-
-async def route_gossip(receiver: str, reader: asyncio.StreamReader) -> Route:
-    """Find the route of a gossip connection from its first packet. Raises EOFError."""
-    length = await reader.readexactly(LENGTH.size)
-    packet = await reader.readexactly(min(*LENGTH.unpack(length), STREAM_BYTES_MAX))
-    try:
-        sender = sender_of(packet)
-    except (msgspec.DecodeError, IndexError):
-        raise EOFError from None
-    return Route((sender, receiver), (receiver, sender), length + packet)
-
-
-async def route_peer(receiver: str, reader: asyncio.StreamReader) -> Route:
-    """Find the route of a Raft or introduction connection from its first frame. Raises EOFError."""
-    decoder, data = FrameDecoder(HELLO_BYTES_MAX), b""
-    frames: list[bytes] = []
-    while not frames:
-        more = await reader.read(HELLO_BYTES_MAX)
-        if not more or decoder.failure is not None:
-            raise EOFError
-        data += more
-        frames = decoder.feed(more)
-    try:
-        said = decode_opening(frames[0])
-    except msgspec.DecodeError:
-        raise EOFError from None
-    way = (said.node if isinstance(said, Hello | Introduction) else ""), receiver
-    return Route(way, way, data)
+OPENING_BYTES_MAX: Final = 4096
+"""The most bytes that travel with the last packet of a connection's handshake."""
 
 
 @dataclass(slots=True)
@@ -92,6 +52,7 @@ class Network(Relay):
 
     def __init__(self, local: LocalCluster, source: Random, topology: Topology | None = None) -> None:
         super().__init__(topology)
+        self._local = local
         self._source = source
         ports = choose_ports(len(local.nodes), 2, kept=[port for node in local.nodes for port, _ in node.ports])
         self._gates = {
@@ -112,21 +73,36 @@ class Network(Relay):
 
     async def __aexit__(self, *error: object) -> None:
         for name in self._gates:
-            self.close(name)
+            await self.close(name)
         await super().__aexit__(*error)
+
+    async def admit(self, server: LocalNode) -> list[str]:
+        """Proxy the traffic of a router or an added node too. Returns the flags that it needs at every start."""
+        ((peer, gossip),) = choose_ports(1, 2, kept=self._ports())
+        self._gates[server.node_id] = _NodeListeners(server, peer, gossip)
+        await self.open(server.node_id)
+        return ["--advertise-peer-port", str(peer), "--advertise-gossip-port", str(gossip)]
+
+    def _ports(self) -> list[int]:
+        """Return the real and advertised ports of all servers, including stopped ones."""
+        advertised = [port for gate in self._gates.values() for port in (gate.peer_port, gate.gossip_port)]
+        return [*advertised, *(port for server in self._local.servers for port, _ in server.ports)]
 
     async def open(self, name: str) -> None:
         """Start listening on a node's advertised ports. Idempotent."""
         gate = self._gates[name]
         if gate.datagrams is None:
-            gate.servers.append(await self.listen(gate.peer_port, gate.node.peer_port, partial(route_peer, name)))
-            gate.servers.append(await self.listen(gate.gossip_port, gate.node.gossip_port, partial(route_gossip, name)))
+            gate.servers.append(await self.listen(gate.peer_port, gate.node.peer_port, partial(self._route_peer, gate)))
+            gate.servers.append(await self.listen(gate.gossip_port, gate.node.gossip_port, partial(self._route_gossip, gate)))
             loop, address = asyncio.get_running_loop(), (HOST, gate.gossip_port)
             gate.datagrams, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self, name), local_addr=address)
 
-    def close(self, name: str) -> None:
+    async def close(self, name: str) -> None:
         """Stop listening on a node's advertised ports. Established connections end when the node does."""
         gate = self._gates[name]
+        for server in gate.servers:
+            asyncio.get_running_loop().remove_reader(server.sockets[0].fileno())
+        await asyncio.sleep(0)  # asyncio leaks a connection if its server closes in the turn after accepting it
         for server in gate.servers:
             server.close()
         gate.servers.clear()
@@ -134,11 +110,26 @@ class Network(Relay):
             gate.datagrams.close()
             gate.datagrams = None
 
-    def take(self, receiver: str, data: bytes) -> None:
+    async def _route_peer(self, gate: _NodeListeners, reader: asyncio.StreamReader, source_port: int) -> Route:
+        way = self._identify(source_port, gate.peer_port), gate.node.node_id
+        return Route(way, way, await reader.read(OPENING_BYTES_MAX))
+
+    async def _route_gossip(self, gate: _NodeListeners, reader: asyncio.StreamReader, source_port: int) -> Route:
+        way = self._identify(source_port, gate.gossip_port), gate.node.node_id
+        return Route(way, way[::-1], await reader.read(OPENING_BYTES_MAX))
+
+    def _identify(self, source_port: int, port: int) -> str:
+        """Return the name of the server that has dialled a port. Raises EOFError if it has hung up, or is no server."""
+        pids = {server.node_id: server.pid for server in self._local.servers if server.pid}
+        caller = find_caller(pids, source_port, port)
+        if caller is None:
+            raise EOFError
+        return caller
+
+    def take(self, receiver: str, data: bytes, source_port: int) -> None:
         """Handle a datagram that arrived at a node's advertised port."""
-        try:
-            sender = sender_of(data)
-        except (msgspec.DecodeError, IndexError):
+        sender = next((name for name, gate in self._gates.items() if gate.node.gossip_port == source_port), None)
+        if sender is None:
             return
         link = self.link((sender, receiver))
         if not link.cut and self._source.random() >= link.lost:
@@ -146,7 +137,7 @@ class Network(Relay):
                 asyncio.get_running_loop().call_later(link.delay_s, self._send, sender, receiver, data)
 
     def _send(self, sender: str, receiver: str, data: bytes) -> None:
-        leaves = self._gates[sender].datagrams if sender in self._gates else None
+        leaves = self._gates[sender].datagrams
         if leaves is not None:
             leaves.sendto(data, (HOST, self._gates[receiver].node.gossip_port))
 
@@ -159,4 +150,4 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._receiver = receiver
 
     def datagram_received(self, data: bytes, addr: tuple[str | object, int]) -> None:
-        self._network.take(self._receiver, data)
+        self._network.take(self._receiver, data, addr[1])

@@ -39,8 +39,8 @@ class Route(NamedTuple):
     opening: bytes = b""
 
 
-FindRoute = Callable[[asyncio.StreamReader], Awaitable[Route]]
-"""Reads a new connection until its route is known. Raises EOFError to reject it."""
+FindRoute = Callable[[asyncio.StreamReader, int], Awaitable[Route]]
+"""Finds the route of a new connection from its first bytes or its source port. Raises EOFError to reject it."""
 
 
 @dataclass(slots=True)
@@ -147,7 +147,8 @@ class Relay:
         """Relay a connection to a port until either side closes it."""
         (writer,) = connection.writers
         try:
-            there, back, opening = await find_route(reader)
+            _, source_port = writer.get_extra_info("peername") or (HOST, 0)  # a connection that was reset has none
+            there, back, opening = await find_route(reader, source_port)
             connection.way = there
             for way, size in ((there, 0), (back, 0), (there, len(opening))):  # SYN, SYN-ACK, and the first data
                 await self._pass(way, time.monotonic(), size)

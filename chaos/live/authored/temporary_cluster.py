@@ -68,7 +68,7 @@ class TemporaryCluster:
         kinds = {each.fault.kind for each in on.values() if node.node_id in each.nodes}
         local = self._live.local
         if kinds & {"kill", "wipe"}:
-            self._network.close(node.node_id)
+            await self._network.close(node.node_id)
             await asyncio.to_thread(local.kill, node)
             if "wipe" in kinds:
                 await asyncio.to_thread(shutil.rmtree, local.data_path(node) / STORE, ignore_errors=True)

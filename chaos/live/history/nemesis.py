@@ -94,7 +94,7 @@ class Nemesis:
 
     async def _kill(self) -> None:
         async with self._outage("kill") as (node, hold):
-            self._network.close(node.node_id)
+            await self._network.close(node.node_id)
             await self._live.kill(node)
             await hold()
             await self._network.open(node.node_id)

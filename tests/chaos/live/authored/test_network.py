@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -13,13 +18,16 @@ from chaos.live.authored.links import Link, TrafficShaper, links_of, ways_of
 from chaos.live.authored.network import HOST, Network
 from chaos.live.authored.schedule import PlannedFault
 from cluster.foundation.config import load
-from cluster.gossip.messages import cluster_tag, encode_packet
-from cluster.ids import NodeId
-from cluster.node.transport.peer_wire import Hello, encode_opening
 from cluster.tools.local.local_cluster import LocalCluster
 
 NODES = ["n1", "n2", "n3"]
 WITHIN_S = 30
+CALLER = """
+import socket, sys
+with socket.create_connection((sys.argv[1], int(sys.argv[2]))) as connection:
+    connection.sendall(sys.argv[3].encode())
+    sys.stdin.read()
+"""
 
 
 def test_a_fault_affects_one_direction_or_all_links_of_a_node() -> None:
@@ -60,45 +68,71 @@ def test_a_partition_blocks_all_traffic() -> None:
 
 
 async def test_a_one_way_partition_passes_the_other_direction(tmp_path: Path) -> None:
-    """The nodes are only sockets here, at the ports that nodes would have."""
+    """The nodes are only sockets and processes here. Like encrypted traffic, their bytes do not name the sender."""
     local = LocalCluster.create(tmp_path, 2)
+    one, two = local.nodes
     network = Network(local, Random(1))
     heard: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue()
+    stack = ExitStack()
 
     async def listen(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while data := await reader.read(4096):
-            heard.put_nowait((name, data))
-        writer.close()
+        with closing(writer):
+            heard.put_nowait((name, await reader.read(4096)))
 
     class Datagrams(asyncio.DatagramProtocol):
         def datagram_received(self, data: bytes, addr: object) -> None:
             heard.put_nowait(("gossip", data))
 
-    async def said(data: bytes, to: str) -> asyncio.StreamWriter:
-        config = load(local.directory(local.find(to)) / "moot.toml")
-        _, writer = await asyncio.open_connection(HOST, config.advertised_peer_port)
-        writer.write(data)
-        return writer
+    def config_of(node):
+        return load(local.directory(node) / "moot.toml")
+
+    def dial(sender, receiver, text):
+        command = [sys.executable, "-Sc", CALLER, HOST, str(config_of(receiver).advertised_peer_port), text]
+        sender.pid = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE)).pid
+
+    async def bind(node):
+        udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(Datagrams, local_addr=(HOST, node.gossip_port))
+        return stack.enter_context(closing(udp))
 
     async with network, asyncio.timeout(WITHIN_S):
-        servers = [
-            await asyncio.start_server(lambda *ends, name=node.node_id: listen(name, *ends), HOST, node.peer_port)
-            for node in local.nodes
-        ]
-        loop, (one, two) = asyncio.get_running_loop(), local.nodes
-        udp, _ = await loop.create_datagram_endpoint(Datagrams, local_addr=(HOST, two.gossip_port))
-        hellos = {
-            (a, b): encode_opening(Hello(1, 1, "c", a, b, 1, 0, 1)) for a, b in ((one.node_id, two.node_id), ("n2", "n1"))
-        }
-        network.change({("n1", "n2"): Link(cut=True)})
-        writers = [await said(hellos["n1", "n2"], "n2"), await said(hellos["n2", "n1"], "n1")]
-        packet = encode_packet(cluster_tag("c"), NodeId("n1"), 1, [])
-        udp.sendto(packet, (HOST, load(local.directory(two) / "moot.toml").advertised_gossip_port))
-        assert await heard.get() == ("n1", hellos["n2", "n1"]), "only what n2 says arrives"
+        with stack:
+            for node in local.nodes:
+                stack.callback((await asyncio.start_server(partial(listen, node.node_id), HOST, node.peer_port)).close)
+            udp = await bind(one)
+            await bind(two)
 
-        network.change({})
-        assert await heard.get() == ("n2", hellos["n1", "n2"]), "what waited arrives"
-        udp.sendto(packet, (HOST, load(local.directory(two) / "moot.toml").advertised_gossip_port))
-        assert await heard.get() == ("gossip", packet), "the datagram of before is lost"
-        for each in (*writers, *servers, udp):
-            each.close()
+            network.change({("n1", "n2"): Link(cut=True)})
+            dial(one, two, "held")
+            dial(two, one, "passed")
+            udp.sendto(b"lost", (HOST, config_of(two).advertised_gossip_port))
+            assert await heard.get() == ("n1", b"passed")
+
+            network.change({})
+            assert await heard.get() == ("n2", b"held")
+            udp.sendto(b"delivered", (HOST, config_of(two).advertised_gossip_port))
+            assert await heard.get() == ("gossip", b"delivered")
+    assert network.carried == {("n1", "n2"): len("held"), ("n2", "n1"): len("passed")}
+
+
+async def test_a_connection_from_another_process_is_closed(tmp_path: Path) -> None:
+    """It has no link, so it would bypass every partition."""
+    local = LocalCluster.create(tmp_path, 1)
+    async with Network(local, Random(1)) as network, asyncio.timeout(WITHIN_S):
+        port = load(local.directory(local.nodes[0]) / "moot.toml").advertised_peer_port
+        reader, writer = await asyncio.open_connection(HOST, port)
+        with closing(writer):
+            assert await reader.read() == b""
+    assert not network.carried
+
+
+@pytest.mark.parametrize("turns", range(4))
+async def test_closing_the_ports_of_a_node_leaves_no_new_connection_open(tmp_path: Path, turns: int) -> None:
+    local = LocalCluster.create(tmp_path, 1)
+    async with Network(local, Random(1)) as network, asyncio.timeout(WITHIN_S):
+        port = load(local.directory(local.nodes[0]) / "moot.toml").advertised_peer_port
+        with socket.create_connection((HOST, port)) as caller, suppress(ConnectionResetError):
+            caller.setblocking(False)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await network.close("n1")
+            assert await asyncio.get_running_loop().sock_recv(caller, 1) == b""

@@ -24,7 +24,7 @@ async def connection(relay):
     """Yield the writer of a new connection from n1 to n2, and the reader at its other end."""
     accepted = asyncio.Queue()
 
-    async def route(_):
+    async def route(*_):
         return Route(WAY, WAY[::-1])
 
     far = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), HOST, 0)
