@@ -206,11 +206,14 @@ class LiveCluster:
             self.local.start(node)
 
     async def add(self) -> LocalNode:
-        """Add a node. Waits until it serves and all running nodes list it as active and alive, since an unseen node counts as
-        dead.
-        """
+        """Add a node, and wait until it has joined."""
         node = self.local.add()
         self.local.start(node)
+        await self.until_joined(node)
+        return node
+
+    async def until_joined(self, node: LocalNode) -> None:
+        """Wait until a node serves and all running nodes list it as active and alive, since an unseen node counts as dead."""
         await until(lambda: self.ask(node, "GetStatus"), f"{node.node_id} serves")
 
         async def knows(other: LocalNode) -> bool:
@@ -219,7 +222,6 @@ class LiveCluster:
 
         for other in self.running():
             await until(partial(knows, other), f"{other.node_id} knows {node.node_id}")
-        return node
 
     async def start_routers(self, count: int) -> list[LocalNode]:
         """Ensure that this many routers are running, and wait until they serve."""

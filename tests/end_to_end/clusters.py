@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from chaos.live.processes import LiveCluster, NotReached, until
+from chaos.live.processes import WITHIN_S, LiveCluster, NotReached, until
+from cluster import health
 from cluster.tools.local.local_cluster import LocalNode
 from tests.cli.terminal import Finished, called
 
@@ -69,6 +70,15 @@ async def soon(check: Callable[[], Awaitable[T]]) -> T:
         if failed:
             raise failed[0] from late
         raise
+
+
+async def until_ready(node: LocalNode, timeout_s: float = WITHIN_S) -> None:
+    """Wait until a node or router returns 200 for `/-/ready`."""
+
+    async def is_ready() -> bool:
+        return not await asyncio.to_thread(health.check, node.address)
+
+    await until(is_ready, f"{node.node_id} is ready", timeout_s)
 
 
 async def moot_prints(live: LiveCluster, *arguments: str) -> Finished:

@@ -18,9 +18,9 @@ import grpc
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
-from cluster import health
 from cluster.foundation.config import NodeConfig
 from cluster.tools.local.local_cluster import LocalNode
+from tests.end_to_end.clusters import until_ready
 from tests.foreign.proxies import haproxy
 from tests.node.transport.recorder import free_port
 
@@ -78,13 +78,6 @@ async def call(port: int, path: str, request: bytes, authority: str, token: str)
     trusting = grpc.ssl_channel_credentials(authority.encode())
     async with grpc.aio.secure_channel(f"127.0.0.1:{port}", trusting, [("grpc.enable_http_proxy", 0)]) as channel:
         return await channel.unary_unary(path)(request, metadata=[("authorization", f"Bearer {token}")]).code()
-
-
-async def until_ready(node: LocalNode) -> None:
-    async def is_ready() -> bool:
-        return not await asyncio.to_thread(health.check, node.address)
-
-    await until(is_ready, f"{node.node_id} is ready")
 
 
 async def restart(live: LiveCluster, nodes: list[LocalNode]) -> None:

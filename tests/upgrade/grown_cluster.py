@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import shutil
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import asynccontextmanager
-from itertools import count, cycle, takewhile
+from functools import partial
+from itertools import count, takewhile
+from random import Random
 
 from chaos.bench.pauses import operations
 from chaos.bench.pauses.workloads import PATIENT, fill
@@ -15,21 +19,49 @@ from chaos.bench.search import seeding
 from chaos.bench.search.corpus import Corpus
 from chaos.live.processes import until
 from cluster.errors import ClusterError
+from cluster.tools.local.examples import example
 from tests.upgrade.operated_cluster import OPERATOR
 from tests.upgrade.searched_notes import MEMBER, word_of
 
 NOTES, JOBS = seeding.SPACE, operations.SPACE
 INDEX = "Pages.mine"
 JOBS_PER_NOTE = 5
+EDITORS = 5
+"""Several, so that a write that waits for one shard does not hide the pause of another."""
 EDITED = 50
-"""The number of notes that the editor rewrites in turn."""
-PAUSE_S = 0.1
+"""The number of notes that the editors rewrite in turn. It is a multiple of EDITORS, so each note has one editor."""
+ALBUMS = 10
+PICTURE_BYTES = 300_000
+"""Too large to be sent inline."""
+PAUSES_S = {"write": 0.25, "search": 0.1, "upload": 2.0, "slow call": 1.5}
+"""The pause of a client after each kind of call."""
 ASKS_AT_ONCE = 200
 SAMPLED = 100
+ANALYST = "bob@acme"
+"""The caller of the slow handler."""
+REPORT = """
+from cluster import Command, Document, anyone, field, on
+
+class Report(Document, on_missing="create"):
+    gate = anyone
+    rounds: int = field.private(0)
+    computed: list[int] = field.public()
+
+    @on.message
+    def compute(self, ctx: Command, number: int) -> None:
+        for _ in range(100_000):
+            self.rounds += 1
+        self.computed.append(number)
+"""
+"""A document whose handler takes a few hundred milliseconds."""
+
+
+def picture(number):
+    return Random(number).randbytes(PICTURE_BYTES)
 
 
 class GrownData:
-    """Searchable notes with a page, and small documents that each have an alarm and an ask."""
+    """Searchable notes with a page, small documents that each have an alarm and an ask, albums, and a slow report."""
 
     def __init__(self, live, client, folder, notes):
         self.live, self.client, self.count = live, client, notes
@@ -37,11 +69,16 @@ class GrownData:
         self.corpus = Corpus(notes)
         self.is_stopping = False
         self.erased = set()
-        self.revisions = {}
-        """The last acknowledged revision of each edited note."""
+        self.revisions = defaultdict(list)
+        """The acknowledged revisions of each edited note."""
+        self.pictures = []
+        """The hashes of the acknowledged uploads."""
+        self.computed = []
+        """The numbers of the acknowledged slow calls."""
         self.waits_s = Counter()
-        """The longest write and search since the step began."""
-        self.calls = Counter()
+        """The longest call of each kind since the step began."""
+        self.calls = {}
+        """The number of finished calls, by the task that makes them."""
         self.errors = Counter()
         """The reasons for which searches failed and were retried."""
 
@@ -63,11 +100,13 @@ class GrownData:
 
         await self.deploy_page("<h1>Notes</h1>")
         await self.live.moot("space", "deploy", JOBS, str(operations.SOURCE))
+        await self.live.moot("space", "deploy", "album", str(example("album")))
+        await self.live.deploy_source("report", REPORT)
         await fill(create_note, self.count)
         await fill(lambda number: self.client.create(JOBS, str(number)), self.count * JOBS_PER_NOTE)
 
     async def erase_note(self):
-        """Erase a note that the editor leaves alone, and return the word that only this note had."""
+        """Erase a note that the editors leave alone, and return the word that only this note had."""
         number = self.count - 1 - len(self.erased)
         assert await self.search(word_of(number)) == [number]
         await self.live.moot("doc", "erase", f"{NOTES}/{number}", "--reason", "a request")
@@ -89,29 +128,53 @@ class GrownData:
 
     @asynccontextmanager
     async def in_use(self):
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._edit())
-            group.create_task(self._search_in_turn())
+        """Keep editing, searching, uploading and calling the slow handler. The last two have connections of their own."""
+        connect = partial(self.live.client, *self.live.local.routers, settings=PATIENT)
+        async with connect() as uploader, connect(principal=ANALYST) as analyst, asyncio.TaskGroup() as group:
+            for editor in range(EDITORS):
+                group.create_task(self._repeat("write", self._edit, count(EDITED + editor, EDITORS)))
+            group.create_task(self._repeat("search", self._find_note, count()))
+            group.create_task(self._repeat("upload", partial(self._upload, uploader), count()))
+            group.create_task(self._repeat("slow call", partial(self._compute, analyst), count()))
             yield
             self.is_stopping = True
 
-    async def _measure(self, kind, call):
-        began_s = time.monotonic()
-        result = await call
-        self.waits_s[kind] = max(self.waits_s[kind], time.monotonic() - began_s)
-        self.calls[kind] += 1
-        await asyncio.sleep(PAUSE_S)
-        return result
+    async def _repeat(self, kind, call, numbers):
+        task = asyncio.current_task()
+        self.calls[task] = 0
+        for number in takewhile(lambda _: not self.is_stopping, numbers):
+            began_s = time.monotonic()
+            await call(number)
+            self.waits_s[kind] = max(self.waits_s[kind], time.monotonic() - began_s)
+            self.calls[task] += 1
+            await asyncio.sleep(PAUSES_S[kind])
 
-    async def _edit(self):
-        for revision in takewhile(lambda _: not self.is_stopping, count(1)):
-            number = revision % EDITED
-            await self._measure("write", self.client.send(NOTES, str(number), "write", {"text": self.text(number, revision)}))
-            self.revisions[number] = revision
+    async def _edit(self, revision):
+        number = revision % EDITED
+        await self.client.send(NOTES, str(number), "write", {"text": self.text(number, revision)})
+        self.revisions[number].append(revision)
 
-    async def _search_in_turn(self):
-        for number in takewhile(lambda _: not self.is_stopping, cycle(range(self.count // 2))):
-            assert await self._measure("search", self.search(word_of(number))) == [number]
+    async def _find_note(self, turn):
+        number = turn % (self.count // 2)
+        assert await self.search(word_of(number)) == [number]
+
+    async def _upload(self, client, number):
+        album = client.document("album", str(number % ALBUMS))
+        answer = await album.send("hang", {"picture": await album.upload(picture(number))})
+        self.pictures.append(answer.value)
+
+    async def _compute(self, client, number):
+        await client.send("report", "sales", "compute", {"number": number})
+        self.computed.append(number)
+
+    async def until_served(self):
+        """Wait until every client has finished a call that it began after now."""
+        calls = self.calls.copy()
+
+        async def have_returned():
+            return all(self.calls[task] > finished + 1 for task, finished in calls.items())
+
+        await until(have_returned, "every client is served", self.live.timeout_s)
 
     @asynccontextmanager
     async def step(self, name):
@@ -120,17 +183,14 @@ class GrownData:
         self.errors.clear()
         began_s = time.monotonic()
         yield
-        duration_s, calls = time.monotonic() - began_s, self.calls.copy()
-
-        async def have_returned():
-            return all(self.calls[kind] > calls[kind] + 1 for kind in ("write", "search"))
-
-        await until(have_returned, f"writes and searches work after the step {name!r}", self.live.timeout_s)
-        waits = ", ".join(f"longest {kind} {1000 * wait_s:,.0f} ms" for kind, wait_s in sorted(self.waits_s.items()))
-        print(f"{name}: {duration_s:.0f} s, {waits}, failed searches {dict(self.errors)}", flush=True)
+        duration_s = time.monotonic() - began_s
+        await self.until_served()
+        waits = ", ".join(f"{kind} {1000 * self.waits_s[kind]:,.0f} ms" for kind in PAUSES_S)
+        load, _, _ = os.getloadavg()
+        print(f"{name}: {duration_s:.0f} s, load {load:.1f}; longest {waits}; failed searches {dict(self.errors)}", flush=True)
 
     async def verify(self):
-        """Check that every document is there, that searches find the last edits, and that they do not find erased notes."""
+        """Check that everything acknowledged is there, that searches find the last edits, and that erased notes are gone."""
         found, after = [], None
         while after != "":
             page = await self.client.find(NOTES, INDEX, after=after or "")
@@ -138,12 +198,27 @@ class GrownData:
             after = page.next or ""
         assert found == [number for number in range(self.count) if number not in self.erased]
 
-        for number, revision in self.revisions.items():
-            assert await self.search(f"revision{revision}x") == [number]
+        for number, revisions in self.revisions.items():
+            assert await self.search(f"revision{revisions[-1]}x") == [number]
+            assert await self._read_edits(number) == [self.text(number, revision) for revision in revisions]
         for number in self.erased:
             assert await self.search(word_of(number)) == []
 
+        for number, digest in enumerate(self.pictures):
+            assert (await self.client.blob("album", str(number % ALBUMS), digest)).data == picture(number)
+        assert (await self.client.read("report", "sales")).value["computed"] == self.computed
         await self._verify_jobs(list(map(str, range(self.count * JOBS_PER_NOTE))))
+        edits = sum(map(len, self.revisions.values()))
+        print(f"verified {edits:,} edits, {len(self.pictures):,} uploads and {len(self.computed):,} slow calls", flush=True)
+
+    async def _read_edits(self, number):
+        """The texts of all edits in the history of a note."""
+        leader = await self.live.leader_of(NOTES, str(number))
+        read = partial(self.live.ask, leader, "ReadHistory", document={"space": NOTES, "key": str(number)})
+        commands = list((await read()).commands)
+        while page := (await read(from_index=commands[-1].position.index + 1)).commands:
+            commands += page
+        return [json.loads(command.payload)["text"] for command in commands if command.channel == "write"]
 
     async def _verify_jobs(self, keys):
         """Check that every job is listed and delivers its ask, and that a sample of them still has its alarm."""

@@ -64,7 +64,7 @@ async def none_halted(live: LiveCluster) -> bool:
 
 async def same_record(live: LiveCluster, space: str, key: str) -> bool:
     """Whether all replicas are at one position now. There they must have the same record, whatever code made it."""
-    found = await asyncio.gather(*(live.inspect(node, space, key) for node in live.nodes))
+    found = await asyncio.gather(*(live.inspect(node, space, key) for node in await live.holders(space, key)))
     if len({each.position.index for each in found}) > 1:
         return False
     assert len({each.record_hash for each in found}) == 1

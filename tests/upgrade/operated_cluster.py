@@ -6,7 +6,7 @@ import asyncio
 import json
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -31,11 +31,12 @@ KEY = "first"
 class OperatedCluster(MixedCluster):
     """A secure cluster with two routers. The earlier release, which is in `code`, issues all secrets and credentials."""
 
+    node_count = 3
     timeout_s: float = TIMEOUT_S
     """How long a command or the start of a node may take."""
 
     def __init__(self, folder: Path, code: Path, patch: pytest.MonkeyPatch, settings: dict[str, str]) -> None:
-        super().__init__(folder, shards=2, secure=True, settings=settings)
+        super().__init__(folder, self.node_count, shards=2, secure=True, settings=settings)
         self.code = self.earlier = code
         self.patch = patch
         self.upgraded: set[str] = set()
@@ -71,24 +72,29 @@ class OperatedCluster(MixedCluster):
         file.write_text(source)
         await self.moot("space", "deploy", space, str(file))
 
-    async def start(self, server: LocalNode) -> None:
-        """Start a node or router on its release, and wait until it serves."""
+    def launch(self, server: LocalNode, flags: Sequence[str] = ()) -> None:
+        """Start the process of a node or router on its release."""
         self.code = None if server.node_id in self.upgraded else self.earlier
         self.local.directory(server).mkdir(exist_ok=True)
         self.link(server)
         if server.is_router:
-            await asyncio.to_thread(self.local.start, server, ["--router-credential", str(self.credential)])
+            flags = [*flags, "--router-credential", str(self.credential)]
+        self.local.start(server, flags)
+
+    async def start(self, server: LocalNode) -> None:
+        """Start a node or router, and wait until it serves."""
+        await asyncio.to_thread(self.launch, server)
+        if server.is_router:
             await wait_for_router(self.local, server, WITHIN_S)
         else:
-            await asyncio.to_thread(self.local.start, server)
             await self.healthy(self.timeout_s)
 
     async def wait_healthy(self) -> None:
         """Wait until the status has no errors, and all indexes are built."""
         await self.moot("status", "--wait-healthy", "--timeout", str(self.timeout_s - 10))
 
-    async def switch(self, load: Load, *names: str, waits: bool = False) -> None:
-        """Restart servers on the other release, one after the other. waits: keep a node in maintenance until it is healthy."""
+    async def switch(self, load: Load, *names: str) -> None:
+        """Restart servers on the other release, one after the other, with each node in maintenance."""
         for name in names:
             server = self.local.find(name)
             if not server.is_router:
@@ -98,8 +104,6 @@ class OperatedCluster(MixedCluster):
                 await self.moot("node", "drop-indexes", str(self.local.data_path(server)), connected=False)
             self.upgraded ^= {name}
             await self.start(server)
-            if waits:
-                await self.wait_healthy()
             if not server.is_router:
                 await self.moot("node", "maintenance", name, "--end")
             await load.flows()
@@ -129,10 +133,15 @@ class OperatedCluster(MixedCluster):
 
 @asynccontextmanager
 async def operated_cluster(
-    version: str, folder: Path, patch: pytest.MonkeyPatch, *users: str, **settings: str
+    version: str,
+    folder: Path,
+    patch: pytest.MonkeyPatch,
+    *users: str,
+    kind: type[OperatedCluster] = OperatedCluster,
+    **settings: str,
 ) -> AsyncIterator[OperatedCluster]:
     """Run a cluster of an earlier release, with the space of the load and with tokens for ann@acme and `users`."""
-    live = OperatedCluster(folder / "cluster", _complete_code(version, folder), patch, settings)
+    live = kind(folder / "cluster", _complete_code(version, folder), patch, settings)
     secrets = live.local.secrets_path
     secrets.write_text(await live.moot("secrets", "create", connected=False))
     async with live:
