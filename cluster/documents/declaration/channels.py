@@ -68,6 +68,7 @@ class Channel:
     redactor: removes private record fields from the result. None if the result has no such fields.
     show: converts a result to JSON form if there is no redactor.
     takes_files: whether parameters may refer to uploaded files.
+    takes_trees: whether the input may contain mutable containers.
     viewing: whether the handler is a read rather than a command (see `RecordType.visibility_of`).
     """
 
@@ -84,6 +85,7 @@ class Channel:
         "result",
         "show",
         "takes_files",
+        "takes_trees",
     )
 
     def __init__(
@@ -107,6 +109,7 @@ class Channel:
         self.redactor = None if result is None else redactor_of(result, viewing=viewing)
         self.show = public_form(result or _NONE)
         self.takes_files = takes_files
+        self.takes_trees = not all(parameter.type.leaf for parameter in parameters)
         self._known = frozenset(parameter.name for parameter in parameters)
         self._safe_integers = safe_integers_of(function)
         self._sent = {parameter.name: sent_form(parameter.type) for parameter in parameters}
@@ -170,11 +173,17 @@ class Channel:
         if payload == b"{}" or not self.parameters:
             return {}
         given = _decode_and_charge(payload)
-        with naming_uploads() if self.takes_files else NO_CONTEXT:
-            for parameter in self.parameters:
-                name = parameter.name
-                if name in given:
-                    given[name] = parameter.type.from_json(given[name])
+        if self.takes_files:
+            with naming_uploads():
+                return self._converted(given)
+        return self._converted(given)
+
+    def _converted(self, given: dict[str, Any]) -> dict[str, Any]:
+        """Replace the JSON values with their Python forms."""
+        for parameter in self.parameters:
+            name = parameter.name
+            if name in given:
+                given[name] = parameter.type.from_json(given[name])
         return given
 
     def schema(self, definitions: dict[str, Any]) -> dict[str, Any]:

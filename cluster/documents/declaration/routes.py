@@ -179,6 +179,7 @@ class Route(Channel):
         allow: Callable[..., bool] | None,
     ) -> None:
         super().__init__(HTTP_CHANNEL, function, (), body.shown, allow, viewing=method == "GET")
+        self.takes_trees = "request" in given
         self.result = body
         show = self.show
         self.show = response_to_json if body.shown is None else lambda value: as_json(show(value))
