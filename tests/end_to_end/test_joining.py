@@ -1,7 +1,7 @@
 """Tests for real nodes that join, change addresses, are drained and leave while clients write.
 
-The tests share one cluster, which starts with three nodes. They run in order: each continues with the cluster as the one before
-left it.
+Most tests share one cluster, which starts with three nodes. They run in order: each continues with the cluster as the one
+before left it.
 """
 
 from __future__ import annotations
@@ -26,11 +26,20 @@ from tests.end_to_end.clusters import kept_running, moot_tells, run_moot, soon
 SHARDS = 2
 
 
-@pytest.fixture(scope="module", name="live")
-def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveCluster]:
+def three_nodes(folder: Path) -> Iterator[LiveCluster]:
     """Three healthy nodes; two shards and the system shard, with three replicas each."""
-    live = LiveCluster(tmp_path_factory.mktemp("joining") / "cluster", 3, shards=SHARDS, settings={"placement": "off"})
+    live = LiveCluster(folder / "cluster", 3, shards=SHARDS, settings={"placement": "off"})
     yield from kept_running(live, {"ledger": LEDGER})
+
+
+@pytest.fixture(scope="module")
+def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveCluster]:
+    yield from three_nodes(tmp_path_factory.mktemp("joining"))
+
+
+@pytest.fixture
+def own_cluster(tmp_path: Path) -> Iterator[LiveCluster]:
+    yield from three_nodes(tmp_path)
 
 
 async def shards_of(live: LiveCluster, node: LocalNode) -> list[int]:
@@ -78,8 +87,9 @@ async def ends(live: LiveCluster, node: LocalNode) -> tuple[int, str]:
 
 
 @pytest.mark.extended
-async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(live: LiveCluster) -> None:
+async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(own_cluster: LiveCluster) -> None:
     """Two nodes are added, and then the first two are removed. The system shard moves too. Clients write all the time."""
+    live = own_cluster
     n1, n2, n3 = live.nodes
     keys = [f"grown-{number}" for number in range(3)]
     async with Load(live, keys, clients=2) as load:
@@ -119,10 +129,14 @@ async def test_scaling_from_three_nodes_to_five_and_back_loses_nothing(live: Liv
     assert code == Exit.OPERATOR
     assert "permanently removed" in words
     assert n2.node_id not in {each.node_id for each in (await live.ask(n3, "ListNodes")).nodes}
+    await live.deploy("late", LEDGER)
+    async with live.client(n5) as client:
+        await client.create("late", "a")
+    assert {node.node_id for node in await live.holders("late", "a")} == {"n3", "n4", "n5"}
 
 
 async def test_code_that_is_deployed_after_a_join_works_through_every_node(live: LiveCluster) -> None:
-    """Only one of the first nodes is left. A new node without replicas forwards requests and watches to the leader."""
+    """A new node without replicas forwards requests and watches to the leader."""
     newcomer = await live.add()
     await live.deploy("late", LEDGER)
     assert await shards_of(live, newcomer) == []
@@ -134,11 +148,13 @@ async def test_code_that_is_deployed_after_a_join_works_through_every_node(live:
                 if 7 in change.view["entries"]:
                     break
     holders = {node.node_id for node in await live.holders("late", "a")}
-    assert holders == {"n3", "n4", "n5"}
+    assert holders == {"n1", "n2", "n3"}
 
 
 async def test_a_node_restarts_with_a_new_address_and_without_join_addresses(live: LiveCluster) -> None:
     node = next(node for node in live.nodes if node.node_id == "n4")
+    for shard in range(1, SHARDS + 1):
+        await move(live, shard, live.nodes[0], node)
     assert await asyncio.to_thread(live.local.stop, node)
     before = node.address
     live.local.readdress(node)
@@ -188,7 +204,8 @@ async def test_a_node_transfers_its_leaderships_before_it_stops(live: LiveCluste
 
 
 async def test_a_wiped_node_cannot_rejoin_under_its_old_name(live: LiveCluster) -> None:
-    node = live.nodes[-1]
+    node = await live.add()
+    await stands(live, node.node_id, "active")
     await live.kill(node)
     live.local.configure(node)
     shutil.rmtree(live.local.data_path(node))
