@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
-from types import FunctionType, GenericAlias, MethodType, ModuleType
+from types import FunctionType, GenericAlias, MethodDescriptorType, MethodType, ModuleType
 from typing import Any, Final
 
 from cluster.documents.api.document import Document
@@ -297,7 +297,7 @@ def _of_moment(value: Any, name: str) -> Any:
 def _of_type(kind: type, name: str) -> Any:
     """Return an unbound method such as `str.join`."""
     if kind is date and name == "replace":
-        return _replace_in_date if METER.semantics >= PORTABILITY else _replace_in_date_until_3
+        return _replace_in_date if METER.semantics >= PORTABILITY else _REPLACE_IN_DATE_UNTIL_3
     if name in _CLASS_METHODS.get(kind, ()):
         return _CLASS_METHODS[kind][name]
     for base in kind.__mro__:
@@ -314,11 +314,21 @@ def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
     return value.replace(*parts, **named)
 
 
-def _replace_in_date_until_3(*given: Any, **named: Any) -> Any:
-    """The unbound `date.replace` of bundle formats 1 to 3, whose errors are Python's own."""
-    if given and isinstance(given[0], datetime):
-        return _replace_in_date(*given, **named)
-    return date.replace(*given, **named)
+class _ReplaceInDateUntil3:
+    """The unbound `date.replace` of bundle formats 1 to 3. Its errors, name and type are Python's own, as replay requires."""
+
+    __slots__ = ()
+    __name__ = "replace"
+    __class__ = MethodDescriptorType  # type: ignore[assignment]
+
+    def __call__(self, /, *given: Any, **named: Any) -> Any:
+        if given and isinstance(given[0], datetime):
+            return _replace_in_date(*given, **named)
+        return date.replace(*given, **named)
+
+
+_ReplaceInDateUntil3.__name__ = "method_descriptor"
+_REPLACE_IN_DATE_UNTIL_3: Final = _ReplaceInDateUntil3()
 
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:

@@ -25,8 +25,8 @@ pytestmark = pytest.mark.slow
 
 PROBES = Path(__file__).with_name("probes.py")
 RELEASED_FORMAT = 3
-NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x")
-"""Outcomes of released formats that differ from process to process: a set in hash order, or an address."""
+NEVER_STABLE = re.compile(r"__members__, .*(keys|items)\(\)|( |%20)at( |%20)0x|^\(date\)\.replace\(datetime\.max\):")
+"""Outcomes of released formats that differ between processes: a set in hash order, an address, or uninitialized memory."""
 NOT_WHOLE = re.compile(r" in (?!\d+$)\S+$")
 """Steps that are no integer, which releases before 0.5 counted for arguments of the wrong type."""
 NOT_EMULATED = re.compile(
