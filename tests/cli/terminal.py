@@ -116,7 +116,11 @@ def patience() -> Iterator[None]:
     async def wait(place: calls.NodeRoute, module: Any, service: str, method: str, fields: Any, timeout_s: float) -> Any:
         return await call(place, module, service, method, fields, max(timeout_s, TIMEOUT_S))
 
-    with patch.object(calls, "_call", wait), patch.object(gateways, "SLOWER_S", TIMEOUT_S):
+    with (
+        patch.object(calls, "_call", wait),
+        patch.object(gateways, "SLOWER_S", TIMEOUT_S),
+        patch("cluster.cli.cluster_calls.OPEN_TIMEOUT_MS", 20_000),
+    ):
         yield
 
 
