@@ -11,6 +11,7 @@ from cluster.shard import preemption
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply_loop import apply_committed, finish_runs
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, ExtendedEntry, Isolation, LogCommand, encode_entry
 from cluster.shard.model.parked import BusyRead
 from cluster.shard.preemption import SLICES_ALONE, concerns_all
@@ -138,6 +139,16 @@ def test_a_fault_in_a_paused_command_rewinds_the_replica_to_its_entry(cluster, r
     monkeypatch.setattr(Applier, "resume", raising(ApplyHalted("bad")))
     apply(replica)
     assert (replica.health.halted, replica.next_index) == ("bad", index)
+
+
+@pytest.mark.parametrize(("later", "is_wrong"), [(0, False), (1, True)])
+def test_an_isolation_invalidates_a_rewound_replica_only_if_it_ran_the_command(cluster, replica, later, is_wrong, monkeypatch):
+    index = replica.applied
+    cluster.add("b", 1)
+    monkeypatch.setattr(Applier, "resume", raising(ApplyHalted("bad", suspect="0")))
+    apply(replica)
+    assert replica.metadata_changed([IsolatedCommand(replica.id, index + later, 0, "", "")])
+    assert (replica.health.halted, bool(replica.health.damaged)) == ("", is_wrong)
 
 
 def test_a_halted_replica_replays_its_log_without_pauses(cluster, replica):
