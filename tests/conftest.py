@@ -10,7 +10,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain, zip_longest
+from unittest.mock import patch
 
+import psutil
 import pytest
 from hypothesis.strategies import text
 
@@ -113,6 +115,20 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
         first = int(worker.removeprefix("gw")) * len(report.result) // int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
         report.result = [*report.result[first:], *report.result[:first]]
     return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _memory_of_nodes() -> Iterator[None]:
+    """A node in this process counts only the memory beyond what earlier tests have left. Otherwise each new node would stand
+    still for seconds, to collect the whole heap.
+    """
+    from cluster.node.sizing import memory_bytes_max  # after the collection, which decides the order of imports
+
+    def bound(cache_bytes_max: int) -> int:
+        return memory_bytes_max(cache_bytes_max) + psutil.Process().memory_info().rss
+
+    with patch("cluster.node.node.memory_bytes_max", bound):
+        yield
 
 
 def suite_of(node: str) -> str:
