@@ -64,7 +64,13 @@ def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
 @pytest.mark.parametrize("episode", ROUTINES)
 @pytest.mark.extended
 def test_an_episode_passes(episode: str) -> None:
+    """Some marks are rare, so seeds run until all have been reached."""
     suite = ROUTINES[episode]
-    outcome = run(suite.draw(0))
-    assert not outcome.violation
-    assert outcome.marks.keys() >= set(suite.marks)
+    missing = set(suite.marks)
+    for seed in range(40):
+        outcome = run(suite.draw(seed))
+        assert not outcome.violation
+        missing -= outcome.marks.keys()
+        if not missing:
+            break
+    assert not missing
