@@ -70,11 +70,7 @@ def list_agreed(machines):
     return {name for name in NAMES if maps[name] == usual} if count > 1 else set()
 
 
-DERIVED_WITH_SECRETS = 27
-"""A seed in which secure nodes start at once, and one of them derives another cluster ID."""
-
-
-@pytest.mark.parametrize("seed", share(dict.fromkeys([1, 2, DERIVED_WITH_SECRETS, *range(3, 81)]), 3))
+@pytest.mark.parametrize("seed", share(range(1, 81), 2))
 async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, seed):
     source = random.Random(seed)
     security = source.choice(("plain", "secrets_file"))
