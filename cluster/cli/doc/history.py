@@ -203,9 +203,10 @@ def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
 
 def write_export(exported: dict[str, Any], path: Path) -> None:
     """Write a history to a file. Raises CommandFailed."""
+    content = {name: value for name, value in exported.items() if name != "erased_at"}  # no file format has it
     # A history contains private data.
     with named_file("write", path), open(path, "w", encoding="utf-8", opener=private) as file:
-        file.write(json.dumps(exported, ensure_ascii=False) + "\n")
+        file.write(json.dumps(content, ensure_ascii=False) + "\n")
 
 
 def warn(warning: str) -> None:

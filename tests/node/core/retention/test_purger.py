@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from cluster.cli.doc.history import write_export
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import UnknownDocument
 from cluster.foundation.access import Grant, Role
@@ -19,6 +20,7 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.admin.context import EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.node.core.config import CoreConfig
+from cluster.replay.file import read_export
 from cluster.replay.timeline import at
 from cluster.replay.verify import replay
 from cluster.router.grpc.admin import from_dict, to_dict
@@ -362,7 +364,7 @@ async def exported_note(node, bundle):
 
 
 @pytest.mark.parametrize(("history", "created_again", "epoch"), [(False, False, 0), (False, True, 1), (True, False, 0)])
-async def test_going_back_to_an_erased_position_names_the_erasure(history, created_again, epoch):
+async def test_going_back_to_an_erased_position_names_the_erasure(history, created_again, epoch, tmp_path):
     world, client = feed_cluster.started(shards=1)
     bundle = from_source("from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
     client.deploy("note", bundle.encode())
@@ -376,6 +378,9 @@ async def test_going_back_to_an_erased_position_names_the_erasure(history, creat
         at(exported, 1, epoch)
     with pytest.raises(UnknownDocument, match=r"has no position 3\.1 in this history"):
         at(exported, 1, 3)
+
+    write_export(exported, tmp_path / "note.json")
+    assert exported.keys() - read_export(tmp_path / "note.json").keys() == {"erased_at"}, "the file format is unchanged"
 
 
 @pytest.mark.slow
