@@ -134,7 +134,7 @@ async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
                     raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
         return _HttpResponse(status, body)
     finally:
-        hang_up(reader, writer)
+        hang_up(writer)
 
 
 class _Attempt(NamedTuple):

@@ -19,6 +19,7 @@ SLOW_LOOKUP_MS: Final = 1_000
 """A DNS lookup that takes longer is logged."""
 T = TypeVar("T")
 _log = logging.getLogger(__name__)
+_closing: set[asyncio.Task[None]] = set()
 
 
 async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, int], Awaitable[T]]) -> T:
@@ -51,14 +52,19 @@ async def dial(host: str, port: int, timeout_ms: float, connect: Callable[[str, 
         del failure  # avoids a reference cycle through its traceback
 
 
-def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Abort a connection. A reader keeps its error, whose frames would keep the reader in turn."""
+def hang_up(writer: asyncio.StreamWriter) -> None:
+    """Abort a connection. Its stream keeps the error that ended it, whose frames would keep the stream in turn."""
     writer.transport.abort()
-    asyncio.get_running_loop().call_soon(_release_error, reader)  # the error of a failed write arrives only then
+    task = asyncio.create_task(_release_error(writer))
+    _closing.add(task)
+    task.add_done_callback(_closing.discard)
 
 
-def _release_error(reader: asyncio.StreamReader) -> None:
-    if (error := reader.exception()) is not None:
+async def _release_error(writer: asyncio.StreamWriter) -> None:
+    """Wait for the error, which a failed write delivers only later. Retrieving it also frees asyncio's copy of the traceback."""
+    try:
+        await writer.wait_closed()
+    except OSError as error:
         drop_frames(error)
 
 

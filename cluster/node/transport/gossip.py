@@ -332,7 +332,7 @@ class GossipTransport:
                     writer.write(_LENGTH.pack(len(question)) + question)
                     data = await _read_frame(reader, self._stream_bytes_max)
                 finally:
-                    hang_up(reader, writer)
+                    hang_up(writer)
         except (OSError, ValueError, TimeoutError, asyncio.IncompleteReadError) as error:
             _log.debug(
                 "gossip stream to %(target)s failed: %(why)r",
@@ -380,7 +380,7 @@ class GossipTransport:
             )
         finally:
             self._streams.pop(stream, None)
-            hang_up(reader, writer)
+            hang_up(writer)
 
 
 class _Datagrams(asyncio.DatagramProtocol):

@@ -161,7 +161,7 @@ async def ask(
                 writer.write(encode_opening(question))
                 frame = await _read(reader, answer_bytes_max)
             finally:
-                hang_up(reader, writer)
+                hang_up(writer)
     except TimeoutError:
         raise Unavailable(f"{where} did not respond in time") from None
     except ssl.SSLError as error:
