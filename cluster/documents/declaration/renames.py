@@ -9,7 +9,7 @@ Invariant: no two fields take their value from the same old field.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import reduce
 from typing import NamedTuple
 
@@ -46,20 +46,27 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
 
     The last version of `back` is the first of `forward`. The result omits whatever the final version declares itself.
     """
-    steps = [_reverse(_step(earlier, later)) for later, earlier in itertools.pairwise(back)]
-    steps += [_step(earlier, later) for earlier, later in itertools.pairwise(forward)]
-    if not steps:
+    if len(back) == len(forward) == 1:
         return {}
-    whole = reduce(_join, steps)
+    renamed = _along(back, forward, _step)
+    unbroken = _along(back, forward, _strict_step)
 
     found = {}
-    for each in _classes(back[0], forward[-1], whole):
-        names = whole.get(each.owner)
-        if names is None:
+    for each in _classes(back[0], forward[-1], renamed):
+        if each.owner not in renamed:
             continue
-        if differing := _corrections(each, names, advances=len(forward) > 1):
+        if differing := _corrections(each, renamed[each.owner], unbroken[each.owner], advances=len(forward) > 1):
             found[owner_of(*each.owner)] = differing
     return found
+
+
+def _along(
+    back: Sequence[Declaration], forward: Sequence[Declaration], step: Callable[[Declaration, Declaration], _Step]
+) -> _Step:
+    """Join the steps of a route."""
+    steps = [_reverse(step(earlier, later)) for later, earlier in itertools.pairwise(back)]
+    steps += [step(earlier, later) for earlier, later in itertools.pairwise(forward)]
+    return reduce(_join, steps)
 
 
 def feasible_renames(old: Declaration, new: Declaration, renames: Renames) -> Renames:
@@ -118,29 +125,26 @@ def _without(each: _Class, names: Mapping[str, str], lost: Set[tuple[str, str]])
     return {name: source for name, source in kept.items() if source or each.declared[name] in each.old}
 
 
-def _corrections(each: _Class, names: _Names, *, advances: bool) -> _Names:
+def _corrections(each: _Class, renamed: _Names, unbroken: _Names, *, advances: bool) -> _Names:
     """Return the sources that differ from the declared ones.
 
-    advances: whether the route ends with a step forward. If so, `was` may also name a field that an earlier step dropped.
-    """
-    sources = {}
-    for name in each.new:
-        source = names.get(name, name)
-        if source in each.old:
-            sources[name] = source
+    A field that exists on the whole route keeps its source. Any other field takes the dropped field that its `was` names, or
+    else the dropped field of its own name.
 
-    taken = set(sources.values())
-    corrections = {}
-    for name, declared in each.declared.items():
-        if declared not in each.old:
-            declared = ""
-        is_recovered = advances and declared != name and declared not in taken
-        fallback = declared if is_recovered else ""
-        source = sources.get(name, fallback)
-        taken.add(source)
-        if source != declared:
-            corrections[name] = source
-    return corrections
+    advances: whether the route ends with a step forward. Only then can `was` name a field that an earlier step dropped.
+    """
+    declared = {name: source if source in each.old else "" for name, source in each.declared.items()}
+    recovered = {name: source for name, source in declared.items() if advances and source != name}
+    namesakes = {name: renamed.get(name, name) for name in each.new}
+
+    sources: _Names = {}
+    taken: set[str] = set()
+    for candidates in (unbroken, recovered, namesakes):
+        for name, source in candidates.items():
+            if name not in sources and source in each.old and source not in taken:
+                sources[name] = source
+                taken.add(source)
+    return {name: sources.get(name, "") for name in declared if sources.get(name, "") != declared[name]}
 
 
 def _step(old: Declaration, new: Declaration) -> _Step:
@@ -150,6 +154,15 @@ def _step(old: Declaration, new: Declaration) -> _Step:
         # If a hook lets two fields share a source, the renamed one continues it.
         successors = {source: name for name, source in each.declared.items() if source != name and source in each.old}
         step[each.owner] = dict.fromkeys(successors, "") | {name: source for source, name in successors.items()}
+    return step
+
+
+def _strict_step(old: Declaration, new: Declaration) -> _Step:
+    """Like `_step`, but with every name, so that a field that is removed does not continue in a later one of the same name."""
+    step = _step(old, new)
+    for each in _classes(old, new, {}):
+        kept = {name: name if name in each.old else "" for name in each.new}
+        step[each.owner] = dict.fromkeys(each.old, "") | kept | step[each.owner]
     return step
 
 
