@@ -11,6 +11,7 @@ Invariant: a build never delays an election or a vote.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,7 +23,7 @@ from cluster.shard.messages.files import FilesQuery, FilesReply
 from cluster.shard.replica import ShardReplica
 
 KNOWN_MS: Final = 3_000.0
-"""How long an announcement or a confirmation stays valid. Both are repeated in every round of a long build."""
+"""How long an announcement stays valid, and how long a peer may take to answer it. A long build repeats it in every round."""
 
 
 @dataclass(slots=True)
@@ -31,7 +32,8 @@ class _Announcements:
 
     applied: its applied index at the latest announcement. A reply cannot cover what is applied during its round trip.
     told_ms: when it last told each peer.
-    confirmed_ms: when each peer last confirmed that it can take over.
+    confirmed_ms: the peers that have confirmed that they can take over, each with the time of the first announcement that it
+        has not answered, or infinity. A stall of this node therefore voids no confirmation.
     """
 
     applied: LogIndex
@@ -62,6 +64,8 @@ class IndexBuilds:
         for _, node in replica.raft.configuration.places:
             if node in self._context.connected:
                 announced.told_ms[node] = now_ms
+                if announced.confirmed_ms.get(node) == math.inf:
+                    announced.confirmed_ms[node] = now_ms
                 self._context.turn.send_now(node, FilesQuery(replica.id, replica.cache.indexer.building))
 
     def note_build(self, node: NodeId, shard: ShardId, now_ms: float) -> None:
@@ -95,7 +99,7 @@ class IndexBuilds:
         if (reply.healthy_at or 0) <= max(0, announced.applied - BEHIND_ENTRIES) or not self._may_lead(replica, node, now_ms):
             announced.confirmed_ms.pop(node, None)
             return False
-        announced.confirmed_ms[node] = now_ms
+        announced.confirmed_ms[node] = math.inf
         return replica.leads and replica.cache.indexer.is_build_long
 
     def _may_lead(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:

@@ -69,6 +69,18 @@ def test_an_informed_leader_is_declined_only_if_a_third_voter_can_take_over(repl
     assert node.declines() == declines
 
 
+def test_a_confirmation_expires_only_if_a_later_announcement_goes_unanswered():
+    node = Builder()
+    node.announce()
+    node.announce()
+    node.hear("n3", 10)
+    after_stall_ms = 10 * KNOWN_MS
+    node.announce(after_stall_ms)
+    assert node.declines(after_stall_ms)
+    assert node.declines(after_stall_ms + KNOWN_MS - 1)
+    assert not node.declines(after_stall_ms + KNOWN_MS)
+
+
 def test_a_leader_hands_over_to_a_voter_that_is_close_to_its_latest_announcement():
     node = Builder()
     node.replica.leads = True
