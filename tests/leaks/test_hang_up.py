@@ -18,7 +18,9 @@ async def test_a_failed_write_leaves_no_cycle(secure, reads):
     tls = contexts(certificate("n1"))
     loop = asyncio.get_running_loop()
     ours, theirs = socket.socketpair()
-    accepting = asyncio.create_task(loop.connect_accepted_socket(asyncio.Protocol, theirs, ssl=tls.accepting if secure else None))
+    accepting = asyncio.create_task(
+        loop.connect_accepted_socket(asyncio.Protocol, theirs, ssl=tls.accepting if secure else None)
+    )
 
     async def write_and_fail():
         options = {"ssl": tls.dialling, "server_hostname": "n1"} if secure else {}

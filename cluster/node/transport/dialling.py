@@ -61,7 +61,7 @@ def hang_up(writer: asyncio.StreamWriter) -> None:
 
 
 async def _release_error(writer: asyncio.StreamWriter) -> None:
-    """Wait for the error, which a failed write delivers only later. Retrieving it also frees asyncio's copy of the traceback."""
+    """Wait for the error, which a failed write delivers only later. Retrieving it frees asyncio's copy of the traceback."""
     try:
         await writer.wait_closed()
     except OSError as error:

@@ -11,9 +11,11 @@ import pytest
 
 import cluster.examples
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Unavailable
+from cluster.foundation.config import NodeConfig
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.backend import run_operation
+from cluster.node.membership import start_check
 from tests.node.membership.founding import comes
 from tests.node.membership.starts import NAMES, ORIGINS, Machines, Start
 from tests.node.membership.varied_settings import VariedSettings
@@ -23,6 +25,7 @@ pytestmark = pytest.mark.slow
 
 COUNTER = from_path(Path(cluster.examples.__file__).with_name("counter.py"))
 DIFFERENCE = re.compile(r"(shard_count|replication_factor) is (. on n., but . on n.|derived)")
+DEFAULT_SHARDS = NodeConfig(node_id="n1", data_dir="data").shard_count
 KEYS = [f"k{number}" for number in range(24)]
 
 
@@ -99,3 +102,18 @@ async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, see
         for name in NAMES:
             await machines.start(Start(name, "own", ways[name]), **varied.draw())
         await assert_all_serve(machines, totals, "after a restart with settings that have no effect")
+
+
+async def test_a_secure_node_with_another_cluster_id_learns_why_although_no_peer_answered_at_its_start(
+    tmp_path, caplog, monkeypatch
+):
+    async def unanswered(*_, **__):
+        raise Unavailable("the peer is not listening yet")
+
+    monkeypatch.setattr(start_check, "introduce_to", unanswered)
+    async with Machines(tmp_path, "secrets_file") as machines:
+        for name in NAMES:
+            settings = {"processes": "1", "shard_count": DEFAULT_SHARDS} if name == "n3" else {"shard_count": 3}
+            await machines.start(Start(name, "own", "initial_nodes"), **settings)
+        await comes(lambda: "initial node n1 cannot be in this cluster: shard_count is derived" in caplog.text)
+        assert "n3" not in machines.ready
