@@ -66,6 +66,8 @@ WAIT = (
     "harness",
 )
 """The folders that mostly wait for processes, sockets and disks, those with the longest files first."""
+LAST = ("tests/upgrade/test_grown_cluster.py",)
+"""The files whose servers need two cores to meet their deadlines. They run when the other workers are about to finish."""
 YOUNG_OBJECTS_MAX = 20_000
 """The allocations between two garbage collections. With Python's default, a test's live objects are scanned many times."""
 
@@ -150,10 +152,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         items.sort(key=lambda item: item.path)  # they have collected the same tests in different orders
     for item in items:
         files[item.nodeid.partition("::")[0]].append(item)
+    last = [item for name in LAST for item in files.pop(name, ())]
     waiting = sorted((name for name in files if rank_in(WAIT, name) < len(WAIT)), key=partial(rank_in, WAIT))
     computing = sorted(files.keys() - set(waiting), key=lambda name: (rank_in(COMPUTE, name), -len(files[name]), name))
     beside = chain.from_iterable(zip_longest(computing, waiting, fillvalue=""))
-    items[:] = chain.from_iterable(files[name] for name in beside if name)
+    items[:] = chain(*(files[name] for name in beside if name), last)
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
