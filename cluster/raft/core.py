@@ -325,6 +325,7 @@ class Raft:
         may_quiesce = False
         if state.quiesced and kind not in _NOT_WAKING:
             quiescence.wake(state, now_ms)
+            effects.woke = True
         if type(event) is Receive:
             _receive(state, event.sender, event.message, now_ms)
         elif kind is not Deadline or now_ms >= self.deadline_ms:
@@ -339,6 +340,7 @@ class Raft:
         _persist(state, now_ms)
         if may_quiesce:
             quiescence.quiesce_if_idle(state, now_ms)
+            effects.woke &= not state.quiesced
 
         effects.role_changed = role is not state.role or term != state.term or leader != state.leader
         if state.configuration is not configuration and state.configuration != configuration:

@@ -85,6 +85,7 @@ class Effects(Struct):
         reports SnapshotFailed. Until then, the follower is listed here again about once per election timeout. The caller
         ignores these repetitions while a transfer is running.
     role_changed: whether the role, the term or the known leader changed.
+    woke: whether the event ended quiescence, so that the replica has a deadline again. Even a refused request does that.
     """
 
     persist: Persist | None = None
@@ -100,3 +101,4 @@ class Effects(Struct):
     round_needed: bool = False
     snapshot_to: list[ReplicaId] = []
     role_changed: bool = False
+    woke: bool = False

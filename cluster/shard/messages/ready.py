@@ -430,6 +430,7 @@ class ReadyBuilder(Struct):
     (`cluster.node.core.replicas.failures`).
     logged_bytes: the size of the entries that were appended or applied, in this turn or earlier ones, since
     `cluster.node.core.retention.log_budget` last reset it.
+    woken: the replicas that have left quiescence. The node core empties this list before it takes the output.
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -445,6 +446,7 @@ class ReadyBuilder(Struct):
     sync_needed: bool = False
     complete: int = 0
     logged_bytes: int = 0
+    woken: list[ShardId] = []
 
     def take(self) -> ReadyBuilder:
         """Return the collected output and reset this builder, so that existing references to it remain usable."""

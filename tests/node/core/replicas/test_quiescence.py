@@ -86,6 +86,17 @@ def test_a_refused_change_wakes_a_group_only_for_a_moment() -> None:
     world.run_until(lambda: all_asleep(world), 10_000)
 
 
+def test_a_leader_that_a_background_task_wakes_after_a_stall_is_replaced() -> None:
+    """It steps down as it wakes. Unless its node notices, the heartbeats list it forever, and no follower campaigns."""
+    world, _ = sleeping_world()
+    world.now_ms += 10 * ELECTION_MS
+    for node in world.nodes.values():
+        for shard in led_by(world, node):
+            node.core.replicas[shard].proposer.propose_time(world.now_ms, world.wall_ms, node.core.context.turn)
+        assert not led_by(world, node)
+    world.run_until(world.settled, 10 * ELECTION_MS)
+
+
 def test_quiescent_groups_wake_a_few_at_a_time_and_active_ones_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the failure of a node would delay all clients until every group has elected a leader."""
     monkeypatch.setattr(waking, "WAKES_PER_TURN", 2)
