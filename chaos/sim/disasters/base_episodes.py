@@ -47,9 +47,9 @@ async def rewind_during_base(stage: EpisodeContext) -> None:
     assert core.archiver is not None, "the episode has an archive"
     writer = core.archiver._bases
 
-    def save_slowly(base: Base) -> None:
+    def save_slowly(base: Base, now_ms: float) -> None:
         """Take many turns, as a shard with thousands of unsaved documents does."""
-        writer._due_ms = core.now_ms + 1.0
+        writer._due_ms = now_ms + 1.0
 
     def run_away_without_code(needs: float) -> None:
         """Evict the compiled programs, and corrupt their bundles."""
@@ -84,8 +84,8 @@ async def parked_during_base(stage: EpisodeContext) -> None:
     assert core.archiver is not None, "the episode has an archive"
     writer, archive = core.archiver._bases, world.stores.archive_of(world.machines.cluster)
 
-    def save_slowly(base: Base) -> None:
-        writer._due_ms = core.now_ms + 10.0
+    def save_slowly(base: Base, now_ms: float) -> None:
+        writer._due_ms = now_ms + 10.0
 
     setattr(writer, "_save", save_slowly)  # noqa: B010
     while writer._base is None:
@@ -118,11 +118,11 @@ async def purge_during_base(stage: EpisodeContext) -> None:
     writer, archive = core.archiver._bases, world.stores.archive_of(world.machines.cluster)
     save = writer._save
 
-    def save_after_purge(base: Base) -> None:
+    def save_after_purge(base: Base, now_ms: float) -> None:
         if base.name.shard == FIRST and not base.replica.cache.purged.through:
-            writer._due_ms = core.now_ms + 10.0
+            writer._due_ms = now_ms + 10.0
         else:
-            save(base)
+            save(base, now_ms)
 
     setattr(writer, "_save", save_after_purge)  # noqa: B010
     while (slow := writer._base) is None or slow.name.shard != FIRST or slow.saved:

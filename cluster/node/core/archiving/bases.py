@@ -51,7 +51,7 @@ DOUBT_PAUSE_MS = 1_000.0
 """The polling interval while a document is suspected of divergence or is being offloaded."""
 
 LOOK_AT_REPLICA_MS = 100.0
-"""The polling interval while the replica is behind its base."""
+"""The polling interval while the replica, or one of its documents, is behind its base."""
 
 REPLICA_PATIENCE_MS = 10_000.0
 """How long a base waits for its replica. A document can stay parked for days, and other shards need bases meanwhile."""
@@ -239,7 +239,7 @@ class BaseWriter:
             if self._base.ended:
                 self._check_packs(self._base)
             elif not self._base.saved:
-                self._save(self._base)
+                self._save(self._base, now_ms)
             elif self._base.files_after is not None:
                 self._read_files(self._base, now_ms)
             else:
@@ -284,13 +284,16 @@ class BaseWriter:
                 commands=replica.commands_run,
                 through=point,
             )
-            self._save(self._base)
+            self._save(self._base, now_ms)
             return
 
-    def _save(self, base: Base) -> None:
+    def _save(self, base: Base, now_ms: float) -> None:
         """Save the next checkpoints that are behind the point. They are readable in the next turn."""
         base.saved = base.replica.save_some(base.name.point, self._context.turn)
-        self._advance()
+        if not base.saved and base.replica.cache.oldest_missed <= base.name.point:  # a run is paused
+            self._due_ms = now_ms + LOOK_AT_REPLICA_MS
+        else:
+            self._advance()
 
     def _read_files(self, base: Base, now_ms: float) -> None:
         """Read the next file references.

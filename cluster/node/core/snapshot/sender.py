@@ -54,6 +54,9 @@ CHUNK_BYTES = 512 * 1024
 TRANSFERS_MAX = 2
 """The maximum number of concurrent snapshot transfers per node, in each direction. Other replicas wait."""
 
+PAUSED_RUN_POLL_MS = 50.0
+"""How often a transfer checks whether the paused run that delays a checkpoint has ended."""
+
 SILENT_PATIENCES = 10
 """A transfer is abandoned if its receiver sends no request for this multiple of `patience_ms`, plus the link's transit time.
 
@@ -185,9 +188,7 @@ class SnapshotSender:
         """Return when `tick` next has work."""
         if not (self._outgoing or self._history or self._streams):
             return _NEVER
-        if not all(transfer.offered for transfer in self._outgoing.values()):
-            return now_ms
-        due = min(map(self._abandoned_ms, self._transfers()), default=_NEVER)
+        due = min((self._due_ms(transfer, now_ms) for transfer in self._transfers()), default=_NEVER)
         is_requested = self._history or any(transfer.pull is not None for transfer in self._outgoing.values())
         if is_requested or self._find_pipelines_with_room():
             due = min(due, self._bucket.ready_at_ms(now_ms))
@@ -198,6 +199,14 @@ class SnapshotSender:
 
     def _transfers(self) -> list[_Outgoing | _HistoryStream]:
         return [*self._outgoing.values(), *self._streams.values()]
+
+    def _due_ms(self, transfer: _Outgoing | _HistoryStream, now_ms: float) -> float:
+        """Return when a transfer has work without a request from its receiver."""
+        if isinstance(transfer, _HistoryStream) or transfer.offered:
+            return self._abandoned_ms(transfer)
+        if transfer.replica.cache.oldest_missed <= transfer.point:
+            return now_ms + PAUSED_RUN_POLL_MS
+        return now_ms
 
     def _abandoned_ms(self, transfer: _Outgoing | _HistoryStream) -> float:
         """Return when a transfer ends unless its receiver sends a request."""

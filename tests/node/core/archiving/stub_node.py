@@ -119,6 +119,7 @@ class Cache(dict):
         self.interval, self.generation, self.written_through, self.newest_saved = interval, 0, 0, 0
         self.wanted, self.offloading, self.held, self.parked, self.busy = {}, {}, {}, {}, {}
         self.doubts, self.purged = SimpleNamespace(documents={}), SimpleNamespace(through=0, changed=0)
+        self.oldest_missed = float("inf")
 
     def owns(self, space, key):
         return self.interval[0] <= key_hash(space, key) < self.interval[1]

@@ -96,6 +96,14 @@ def test_the_last_history_row_is_included_unless_it_is_too_large_or_corrupt(exce
     assert read_base(node)[1][0][1] == [(name_checkpoint("a"), 2, 2, 3, row)] * is_kept
 
 
+def test_a_base_does_not_spin_while_a_paused_run_delays_a_checkpoint():
+    _, replica, writer = start()
+    replica.unsaved = 2
+    replica.cache.oldest_missed = replica.applied
+    writer.tick(0.0, lambda: False)
+    assert (replica.unsaved, writer.deadline_ms) == (1, bases.LOOK_AT_REPLICA_MS)
+
+
 def test_checkpoints_are_saved_first_and_at_most_two_objects_are_in_flight():
     node, replica, writer = start(keys="abcd", object_bytes=1, base_bytes_per_second=1 << 30)
     replica.unsaved = 4

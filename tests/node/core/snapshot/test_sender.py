@@ -46,7 +46,7 @@ def make_leader(shard=1):
     leader = make_replica(shard, serves=True, leads=True, settled=20, applied=21, time_ms=9, archive=None, failures=[])
     leader.is_unconfirmed, leader.log_size = False, Stub(allowance_bytes=65)
     leader.compactor = LogCompactor(leader, CompactionConfig())
-    leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}))
+    leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}), oldest_missed=21)
     leader.raft.snapshot, leader.raft.snapshot_at = Stub(index=10), lambda index: SnapshotMeta(index, 5, VOTERS)
     leader.stored = Stub(clears=False, lacking=None, inherits_until_ms=0)
     leader.stored.read = lambda generation, after, size: [record for record in RECORDS if record[0] > after][:1]
@@ -115,6 +115,13 @@ def test_a_transfer_saves_then_offers_then_sends_each_requested_chunk_within_the
         math.inf,
         NOTHING_RETAINED,
     )
+
+
+def test_a_transfer_does_not_spin_while_a_paused_run_delays_a_checkpoint():
+    node = Sender()
+    node.leader.save_some = lambda point, turn: False
+    node.leader.cache.oldest_missed = 20
+    assert (node.start(2), node.transfers.deadline_ms(0)) == ([], sender.PAUSED_RUN_POLL_MS)
 
 
 def test_an_offer_is_repeated_only_to_a_receiver_that_has_been_quiet():
