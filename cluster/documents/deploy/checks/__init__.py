@@ -20,6 +20,5 @@ record_strings.py     finds conversions of records with hidden fields to strings
 filled_fields.py      finds the fields that an upgrade may fill
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
-uncalled_methods.py   warns of methods that are tested without being called
 viewer_check.py       warns of view parameters that look like the viewer but are chosen by the caller
 """
