@@ -20,9 +20,9 @@ def word_of(number):
 class SearchedNotes:
     """The notes, and the model with which searches are compared."""
 
-    def __init__(self, live, client):
+    def __init__(self, live, client, count=12):
         self.live, self.client = live, client
-        self.colors = dict.fromkeys(range(12), "red")
+        self.colors = dict.fromkeys(range(count), "red")
 
     def text(self, number):
         return f"{self.colors[number]} {word_of(number).upper()}"

@@ -26,6 +26,7 @@ pytestmark = pytest.mark.slow
 
 NOTES = 300
 """Enough to fill any block or buffer of postings."""
+SHARDS = 3
 LOOKS = 30
 """The searches during each build. With their pauses, they outlast the time that a building leader takes to hand over."""
 
@@ -64,12 +65,12 @@ def test_release_0_7_deletes_every_key_that_the_current_indexes_have_written():
 @pytest.mark.extended
 @pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 async def test_an_upgrade_that_waits_only_for_readiness_never_makes_a_builder_lead(tmp_path, release, code, monkeypatch):
-    live = MixedCluster(tmp_path / "cluster", shards=3, settings={"placement_balance_after_ms": 0})
+    live = MixedCluster(tmp_path / "cluster", shards=SHARDS, settings={"placement_balance_after_ms": 0})
     live.code = code
     live.patch = monkeypatch
     async with live, live.client(principal=MEMBER) as client:
         await live.deploy(SPACE, SOURCE, format=samples_of(release.version)["versions"]["bundle"])
-        notes = SearchedNotes(live, client)
+        notes = SearchedNotes(live, client, count=16)  # enough to leave notes in every shard
         await notes.create()
         await notes.change()
 
@@ -88,7 +89,7 @@ async def upgrade(live, node, notes):
     held = live.local.directory(node) / "HELD"
     held.touch()
     await replace_process(live, node, None)
-    await until(lambda: is_building(live, node), f"{node.node_id} builds")
+    await until(lambda: builds_all_shards(live, node), f"{node.node_id} builds")
 
     for _ in range(LOOKS):
         assert not await is_ready(node)
@@ -132,8 +133,8 @@ async def replace_process(live, node, code):
     live.local.start(node)
 
 
-async def is_building(live, node):
-    return bool((await live.ask(node, "GetStatus")).index_builds)
+async def builds_all_shards(live, node):
+    return len((await live.ask(node, "GetStatus")).index_builds) == SHARDS
 
 
 async def is_ready(node):
