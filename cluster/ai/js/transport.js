@@ -10,8 +10,11 @@ export { conversation };
 /** How often `follow` checks whether the chat's own request has ended, for which the AI SDK has no public event. */
 const POLL_MS = 25;
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
-/** React renders each chunk, and reports an infinite loop after 50 renders in one task if an effect sets state. */
-const CHUNKS_PER_TASK = 20;
+/**
+ * React renders each chunk. If an effect sets state, it reports an infinite loop after 50 renders that its scheduler has not
+ * interrupted. On a busy machine, the scheduler misses some of its turns.
+ */
+const CHUNKS_PER_TASK = 8;
 
 export const mootTransport = (document) => new MootTransport(document);
 

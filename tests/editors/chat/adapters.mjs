@@ -39,6 +39,14 @@ async function streaming(key, charactersPerPart) {
   return room;
 }
 
+/** Makes React's scheduler run out of time in two of three iterations of the event loop, as it may on a busy machine. */
+function starveScheduler({ mock, signal }) {
+  let iteration = 0, nowMs = performance.now();
+  const count = () => signal.aborted || setImmediate(count, iteration++);
+  count();
+  mock.method(performance, "now", () => (nowMs += iteration % 3 ? 6 : 0));
+}
+
 test("a late reader receives the text so far as one delta", async () => {
   for await (const { delta } of await mootTransport(await streaming("late", 120)).reconnectToStream()) {
     if (delta) return assert.equal(delta.length, 120);
@@ -47,11 +55,13 @@ test("a late reader receives the text so far as one delta", async () => {
 });
 
 for (const charactersPerPart of [120, 1]) {
-  test(`a component whose effect sets state opens during a reply with parts of ${charactersPerPart}`, async () => {
+  test(`a component whose effect sets state opens during a reply with parts of ${charactersPerPart}`, async (context) => {
     const room = await streaming(`react-${charactersPerPart}`, charactersPerPart), root = createRoot(container());
+    starveScheduler(context);
     await new Promise((resolve, reject) => root.render(createElement(function Conversation() {
       const { messages } = useMootChat(room, { onError: reject }), [shown, setShown] = useState([]);
       useEffect(() => setShown(messages), [messages]);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1); // a slow render, during which timers expire
       if (shown[1]?.parts.map(({ text }) => text).join("").length === 120) resolve();
       return null;
     }))).finally(() => root.unmount());
