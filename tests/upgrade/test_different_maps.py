@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 from functools import partial
 
 import pytest
@@ -49,6 +50,19 @@ async def write_through(live, node):
     return acknowledged
 
 
+async def export_alone(live, node, copy):
+    """Export from the copy of a node's directory while its peers are down, so that they cannot halt its unreplicated shards."""
+    live.local.kill_all()
+    shutil.rmtree(live.local.data_path(node))
+    copy.rename(live.local.data_path(node))
+    live.local.start(node)
+    await until(lambda: live.ask(node, "GetStatus"), f"{node.node_id} responds")
+    file = copy.with_name("alone.jsonl")
+    command = ("space", "export", "tally", str(file), "--node", node.node_id, "--address", node.address)
+    await asyncio.to_thread(called, *command, cwd=copy.parent)  # it reports that the replicated shards may be stale
+    return file
+
+
 def writes_in(path):
     records = map(json.loads, path.read_text().splitlines())
     return {(each["key"], writer) for each in records if each["type"] == "document" for writer in each["state"]["writers"]}
@@ -91,24 +105,27 @@ async def test_the_exports_of_all_nodes_have_every_acknowledged_write(tmp_path, 
         too_old = await moot(live, "space", "export", "tally", "n1.jsonl", "--node", "n1")
         assert (too_old.code, "upgrade all nodes" in too_old.err) == (4, True)
         await live.kill_all()
+        first = live.nodes[0]
+        copy = shutil.copytree(live.local.data_path(first), tmp_path / "copy")
 
         await start(None)
         await until(reports_the_maps, "an error in moot status")
         ordinary = await moot(live, "space", "export", "tally", "all.jsonl")
         assert (ordinary.code, "--node" in ordinary.err) == (4, True)
+        may_halt = "--replication-factor" in flags  # two Raft groups then share a shard's number
         for node in live.nodes:
             exported = await moot(live, "space", "export", "tally", f"{node.node_id}.jsonl", "--node", node.node_id)
-            may_halt = "--replication-factor" in flags  # two Raft groups then share a shard's number
             assert exported.code == 0 or (may_halt and "the replica of shard" in exported.err), exported.err
 
-        killed = live.nodes[0]
-        await asyncio.to_thread(live.local.kill, killed)
-        stopped = await moot(live, "space", "export", "tally", "stopped.jsonl", "--node", killed.node_id)
+        await asyncio.to_thread(live.local.kill, first)
+        stopped = await moot(live, "space", "export", "tally", "stopped.jsonl", "--node", first.node_id)
         assert (stopped.code, "cannot be reached" in stopped.err) == (4, True)
+        files = [tmp_path / f"{node.node_id}.jsonl" for node in live.nodes]
+        if may_halt:
+            files.append(await export_alone(live, first, copy))
     finally:
         live.local.kill_all()
 
-    files = [tmp_path / f"{node.node_id}.jsonl" for node in live.nodes]
     assert acknowledged
     assert acknowledged <= set().union(*map(writes_in, files))
 
