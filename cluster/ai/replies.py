@@ -95,7 +95,8 @@ async def _write(
         while waiting or not producer.done():
             if not waiting:
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(arrived.wait(), HEARTBEAT_S)
+                    async with asyncio.timeout(HEARTBEAT_S):
+                        await arrived.wait()
             arrived.clear()
 
             batch = _take_batch(waiting)

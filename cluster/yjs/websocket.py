@@ -159,7 +159,8 @@ class _Connection:
     async def _greet(self) -> Change:
         """Ask what the client adds to the content, and send the content. Returns the view that was sent."""
         try:
-            change, updates = await asyncio.wait_for(self._next(0), SEND_TIMEOUT_S)
+            async with asyncio.timeout(SEND_TIMEOUT_S):
+                change, updates = await self._next(0)
         except TimeoutError:
             raise _Retry("the cluster does not answer") from None
         self._inserted, self._deleted = await asyncio.to_thread(_ids_of, updates)
@@ -226,7 +227,8 @@ class _Connection:
 
     async def _forward(self, change: Change) -> None:
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._replied.wait(), INTRODUCTION_S)
+            async with asyncio.timeout(INTRODUCTION_S):  # `wait_for` can swallow a cancellation in Python 3.11
+                await self._replied.wait()
         while True:
             if cursors := self._awareness.changes(change.view["awareness"]):
                 await self._send(AWARENESS, cursors)
