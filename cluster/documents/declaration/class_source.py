@@ -17,7 +17,7 @@ class ClassSource:
     decorators: the number of `on` and `read` decorators on each method, by name.
     allows: for each `name = call(..., allow=Class.policy)` or `name = read.policy_of(Class.policy, ...)`, the text
     `Class.policy` by name.
-    tested: the attributes of `self` that are used as conditions, each after the name of the method that does so.
+    tested: a pair (method, attribute) for each attribute of `self` that a method uses as a condition.
     """
 
     written: frozenset[str] = frozenset()
