@@ -52,6 +52,7 @@ COMPUTE = (
 )
 """The folders with the longest files among those that keep a core busy."""
 WAIT = (
+    "production",
     "deploy",
     "smoke",
     "editors",
@@ -121,15 +122,15 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def _memory_of_nodes() -> Iterator[None]:
-    """A node in this process counts only the memory beyond what earlier tests have left. Otherwise each new node would stand
-    still for seconds, to collect the whole heap.
+    """A node or router in this process counts only the memory beyond what earlier tests have left. Otherwise each new one
+    would stand still for seconds, to collect the whole heap.
     """
     from cluster.node.sizing import memory_bytes_max  # after the collection, which decides the order of imports
 
     def bound(cache_bytes_max: int) -> int:
         return memory_bytes_max(cache_bytes_max) + psutil.Process().memory_info().rss
 
-    with patch("cluster.node.node.memory_bytes_max", bound):
+    with patch("cluster.node.node.memory_bytes_max", bound), patch("cluster.node.router.node.memory_bytes_max", bound):
         yield
 
 
