@@ -97,6 +97,26 @@ class Totals(Aggregate, source=Notes.total):
     notes = measure.sum("count")
     by_count = measure.index("count")
 """
+TEAMS: Final = """# moot: edition = "0.8"
+from datetime import timedelta
+
+from moot import Command, Document, Identity, anyone, field, on
+
+
+class Teams(Document):
+    gate = anyone
+
+    members: int = field.public(0)
+
+    @on.identify
+    def join(self, ctx: Command, user: Identity) -> None:
+        self.members += 1
+        ctx.after(timedelta(0), self.fail)
+
+    @on.alarm
+    def fail(self, ctx: Command) -> None:
+        self.members //= 0
+"""
 
 PLAIN: Final = """
     status --wait-healthy --timeout 60
@@ -166,6 +186,14 @@ PLAIN: Final = """
     node drain n3
     node drain n3 --undo
     node finish-upgrade
+    space deploy teams teams.py
+    doc create teams/a --as ann@acme
+    doc identify teams/a --email ann@example.com --group leads --as ann@acme
+    shards replicate 3
+    nodes --round-trips
+    doc failures teams
+  ! doc failures teams/a --repeat
+    doc failures teams/a --dismiss
     support bundle support.zip
     config show --node-id n1 --data-dir data
     node init --node-id n9 --data-dir created
@@ -368,6 +396,7 @@ def write_project() -> None:
     Path("second").mkdir()
     Path("pinned").mkdir()
     Path("notes.py").write_text(source)
+    Path("teams.py").write_text(TEAMS)
     Path("pinned/notes.py").write_text(source)
     Path("pinned/pyproject.toml").write_text('[tool.moot]\nedition = "0.4"\n')
     Path("second/notes.py").write_text(source.replace("version=1", "version=2"))
