@@ -282,7 +282,11 @@ class Greedy:
         addresses = reader.local.addresses
         self._senders = Thread(target=lambda: asyncio.run(self._send(addresses)), daemon=True)
         self._senders.start()
-        until(lambda: reader.type("moot status").out, lambda shown: "latency is high" in shown)
+        try:
+            until(lambda: reader.type("moot status").out, lambda shown: "latency is high" in shown)
+        except AssertionError:
+            self.end(reader)  # otherwise the thread would fail a later test
+            raise
 
     async def _send(self, addresses: list[str]) -> None:
         async with connect(*addresses, principal="eve@acme") as eve:

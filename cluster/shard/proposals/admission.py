@@ -193,6 +193,7 @@ class Admission:
         "_overtook",
         "_payloads_bytes",
         "_queue",
+        "_resumed_ms",
         "_scheduler",
         "_shard",
         "_taken_ms",
@@ -233,6 +234,8 @@ class Admission:
         self._ended_ms: float | None = None
         """When the last entry was applied, provided that commands have been ready ever since."""
         self._wall_ms = self._took_ms = 0.0
+        self._resumed_ms = 0.0
+        """The time of the paused runs that have finished since the last entry was applied."""
 
     # -- queuing -----------------------------------------------------------------------------------------------------
 
@@ -514,13 +517,23 @@ class Admission:
             # Many fast entries fit between two measurements. If the process stalled after them, the overload would appear to
             # have been continuous.
             self._look_ms = now_ms
-        if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
-            self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
-            self._took_ms = PACE_KEPT * self._took_ms + took_ms
+
+        work_ms = took_ms + self._resumed_ms
+        self._resumed_ms = 0.0
+        if self._ended_ms is not None and work_ms >= PACE_LEAST_MS:
+            self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * work_ms)
+            self._took_ms = PACE_KEPT * self._took_ms + work_ms
 
         self._queue.resume(NEXT_ENTRY)
         self.wake(now_ms)
         self._ended_ms = now_ms if self.commands and self._queue.first() is not None else None
+
+    def record_resumed(self, took_ms: float) -> None:
+        """Record that paused commands have finished, after running for `took_ms`.
+
+        The cost estimates include that time. Unless the pace counts it as work, the predicted waits include it twice.
+        """
+        self._resumed_ms += took_ms
 
     # -- load shedding -----------------------------------------------------------------------------------------------
 

@@ -638,6 +638,20 @@ def test_the_wait_is_estimated_at_the_pace_of_recent_entries(took_ms: float, pac
     assert (leader.admission.commands, refused[0].retry_after_ms) == (200 // pace, WAIT_MS_MAX + 10 * pace)
 
 
+@pytest.mark.parametrize("paused_ms", [0.0, 50.0, 95.0])
+def test_pauses_do_not_change_how_many_commands_may_wait(paused_ms: float):
+    """Each entry is 100 ms of work, of which a part is done after the entry's apply has returned."""
+    leader = Leader()
+    leader.send("ann", 210)
+    leader.admission.refuse(leader.now_ms)
+    for _ in range(8):
+        leader.now_ms += 100
+        leader.admission.record_resumed(paused_ms)
+        leader.admission.record_applied(leader.now_ms, 100 - paused_ms, [])
+    refused = leader.admission.refuse(leader.now_ms)
+    assert (leader.admission.commands, refused[0].retry_after_ms) == (200, WAIT_MS_MAX + 10)
+
+
 def test_two_senders_with_equal_usage_share_an_entry():
     leader = Leader()
     leader.send("ann", 9)
