@@ -64,6 +64,29 @@ def test_the_rest_of_an_entry_is_answered_at_once_and_the_digests_stay_equal():
     assert not any(node.core.replica_set.divergences.compares for node in cluster.world.others())
 
 
+@pytest.mark.parametrize(("senders", "is_overloaded"), [(12, False), (40, True)])
+def test_paused_commands_are_rejected_only_if_they_would_wait_too_long(senders, is_overloaded):
+    """Each command takes the leader 100 ms, so about 20 may wait. Each sender sends again as soon as it has a response."""
+
+    class SlowLeader(PausingCluster):
+        def _spin(self, node):
+            for _ in range(20 if node is self.leader else 0):
+                self.world.now_ms += 5
+                FIBERS.pause()
+            return False
+
+    cluster = SlowLeader()
+    client = cluster.client()
+    for _ in range(senders):
+        client.submit(Kind.SEND, "a", "halt", **cluster.new_session())
+    for answered in range(60):
+        cluster.world.run_until(lambda answered=answered: len(client.replies) > answered)
+        client.submit(Kind.SEND, "a", "halt", **cluster.new_session())
+
+    reasons = {reply.failure.reason for [reply] in client.replies.values() if reply.failure}
+    assert reasons == ({"OVERLOADED"} if is_overloaded else set())
+
+
 def test_a_follower_waits_at_the_next_command_of_a_busy_document():
     cluster = PausingCluster()
     slow = cluster.followers[0]
