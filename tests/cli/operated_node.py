@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 from cluster.client import Client, connect
-from tests.cli.terminal import Finished, called, patience
+from tests.cli.companion import called_apart
+from tests.cli.terminal import Finished
 from tests.node.membership.founding import a_cluster
 
 CLOCK = """from moot import Command, Document, anyone, on
@@ -36,10 +37,9 @@ class OperatedNode:
     member: Client
     stranger: Client
 
-    async def moot(self, words: str) -> Finished:
-        """Run a command in `folder`."""
-        with patience():
-            return await asyncio.to_thread(called, *words.split(), "--address", self.address, cwd=self.folder)
+    async def moot(self, words: str, patches: Mapping[str, Any] | None = None) -> Finished:
+        """Run a command in `folder`. See `called_apart` for `patches`."""
+        return await called_apart(*words.split(), "--address", self.address, cwd=self.folder, patches=patches)
 
     async def json(self, words: str):
         """Run a command that must succeed, and return its JSON."""

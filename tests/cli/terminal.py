@@ -8,6 +8,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -20,6 +21,7 @@ from unittest.mock import patch
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
+from cluster.documents.meter import Meter
 from cluster.tools.local.launcher import Launcher
 from cluster.tools.local.ports import choose_ports
 from cluster.tools.rpc import calls, gateways
@@ -94,16 +96,39 @@ def moot(*arguments: str, cwd: Path, stdin: str = "", **variables: str) -> Finis
 def called(*arguments: str, cwd: Path, stdin: str = "", **variables: str) -> Finished:
     """Run `moot ARGUMENTS` in this process, which saves the start of an interpreter.
 
-    Do not call it in an event loop, because commands run their own.
+    Do not call it in an event loop, because commands run their own. If a node runs in this process, a command that runs
+    document code needs `tests.cli.companion` instead.
     """
     kept: dict[str, str | None] = {name: None for name in os.environ if name.startswith("MOOT_")}
     kept |= {"XDG_CONFIG_HOME": str(cwd / ".config"), "COLUMNS": COLUMNS}
-    with contextlib.chdir(cwd):
+    with contextlib.chdir(cwd), _meter_left_to_nodes():
         done = CliRunner().invoke(app, arguments, input=stdin, env={**kept, **variables})
     if done.exception is not None and not isinstance(done.exception, SystemExit):
         raise done.exception
     assert "Traceback" not in done.stderr, done.stderr
     return Finished(done.exit_code, done.stdout, done.stderr)
+
+
+@contextlib.contextmanager
+def _meter_left_to_nodes() -> Iterator[None]:
+    """Fail if this thread runs document code while a node runs on another one. Otherwise they would only collide by chance."""
+    thread = threading.current_thread()
+    has_node = any(each.name == "watchdog" for each in threading.enumerate())  # every running node has such a thread
+    if thread is threading.main_thread() or not has_node:
+        yield
+        return
+
+    begin = Meter.begin
+    shared = False
+
+    def observed(*arguments: Any, **named: Any) -> None:
+        nonlocal shared
+        shared = shared or threading.current_thread() is thread
+        begin(*arguments, **named)
+
+    with patch.object(Meter, "begin", observed):
+        yield
+    assert not shared, "the command shared the meter with a node in this process: run it with called_apart"
 
 
 @contextlib.contextmanager

@@ -14,8 +14,9 @@ from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.tools.dashboard.history_cache import HistoryCache
 from cluster.tools.rpc.calls import ClusterAccess
+from tests.cli.companion import called_apart
 from tests.cli.scripted import scripted, typed
-from tests.cli.terminal import called, patience
+from tests.cli.terminal import patience
 from tests.node.membership.founding import a_cluster
 
 CODE = """from cluster import Command, Document, anyone, field, on
@@ -69,8 +70,7 @@ async def test_every_command_reports_a_gap(tmp_path, last_missing):
     ):
 
         async def moot(words):
-            with patience():
-                return await asyncio.to_thread(called, *words.split(), "--json", "--address", address, cwd=tmp_path)
+            return await called_apart(*words.split(), "--json", "--address", address, cwd=tmp_path)
 
         def remove(first, last):
             store, batch = HistoryStore(node.storage.engine, ShardId(1)), Batch()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import UTC, datetime
 
 import pytest
 
 from cluster.client import connect
 from cluster.foundation.command_errors import Exit
-from cluster.replay import file
-from tests.cli.terminal import called, patience
+from cluster.replay.file import command_row
+from tests.cli.companion import called_apart
 from tests.node.membership.founding import a_cluster
 
 CODE = """from cluster import Command, Document, anyone, field, on
@@ -36,20 +35,20 @@ COMMANDS = [
 ]
 
 
+def altered_row(command):
+    return command_row(command) | {"payload": command.payload.decode().replace(":7}", ":70}")}
+
+
 @pytest.mark.slow
-async def test_every_command_reports_a_mismatch_and_a_restore_continues_with_other_documents(tmp_path, monkeypatch):
-    command_row = file.command_row
-    monkeypatch.setattr(
-        file, "command_row", lambda each: command_row(each) | {"payload": each.payload.decode().replace(":7}", ":70}")}
-    )
+async def test_every_command_reports_a_mismatch_and_a_restore_continues_with_other_documents(tmp_path):
+    patches = {"cluster.replay.file.command_row": altered_row}
     async with (
         a_cluster(tmp_path, placement="off", shard_count=1) as (node, _),
         connect(address := f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
     ):
 
         async def moot(words):
-            with patience():
-                return await asyncio.to_thread(called, *words.split(), "--json", "--address", address, cwd=tmp_path)
+            return await called_apart(*words.split(), "--json", "--address", address, cwd=tmp_path, patches=patches)
 
         (tmp_path / "counter.py").write_text(CODE)
         assert (await moot("space deploy counter counter.py")).code == Exit.DONE

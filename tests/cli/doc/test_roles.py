@@ -231,10 +231,10 @@ async def test_a_policy_that_is_not_shared_is_warned_of(tmp_path):
         assert withdrawn in warning
 
 
-async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path, monkeypatch):
-    async def check(source):
+async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path):
+    async def check(source, patches=None):
         (tmp_path / "new.py").write_text(source)
-        done = await node.moot("space deploy tickets new.py:Ticket --check --json")
+        done = await node.moot("space deploy tickets new.py:Ticket --check --json", patches)
         (document,) = done.json["documents"]
         return document
 
@@ -247,9 +247,7 @@ async def test_a_check_of_new_code_explains_what_it_cannot_know(tmp_path, monkey
         text = (await node.moot("space deploy tickets new.py:Ticket --check")).out
         assert "1 command was not compared: the new code reads orgs.is_member" in text
 
-        with monkeypatch.context() as patch:
-            patch.setattr("cluster.replay.shadow.JOINS_MAX", 0)
-            apart = await check((tmp_path / "new.py").read_text())
+        apart = await check((tmp_path / "new.py").read_text(), {"cluster.replay.shadow.JOINS_MAX": 0})
         assert (apart["counts"], apart["commands_not_compared"]) == ({}, 2), "the later command runs on an unknown state"
 
         wider = await check(TICKET.replace("visible(is_staff", "visible(is_member"))

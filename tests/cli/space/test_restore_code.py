@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ from cluster.errors import CodeMissing, InvalidRequest
 from cluster.shard.storage.engine import Batch, Family
 from cluster.tools.status import lost_code
 from cluster.v1 import admin_pb2
-from tests.cli.terminal import called
+from tests.cli.companion import called_apart
 from tests.node.membership.founding import a_cluster
 
 SOURCE = "from cluster import Document, anyone\n\nclass Note(Document, version={}):\n    gate = anyone\n"
@@ -30,7 +29,7 @@ async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_p
     ):
 
         async def moot(*words: str) -> Any:
-            return await asyncio.to_thread(called, *words, "--json", "--address", address, cwd=tmp_path)
+            return await called_apart(*words, "--json", "--address", address, cwd=tmp_path)
 
         async def restore(version: int) -> Any:
             (tmp_path / "note.py").write_text(SOURCE.format(version))

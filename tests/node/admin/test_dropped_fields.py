@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -18,7 +17,7 @@ from cluster.node.admin.spaces import searches
 from cluster.shard import removed_fields
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.code.deployments import Plan
-from tests.cli.terminal import called
+from tests.cli.companion import called_apart
 from tests.node.admin.field_versions import FIRST, RENAMED, code, files
 from tests.node.membership.founding import a_cluster, comes
 
@@ -69,9 +68,7 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
         address = f"127.0.0.1:{node.config.client_port}"
 
         async def restored(space: str = "notes") -> dict[str, object]:
-            done = await asyncio.to_thread(
-                called, "space", "restore-fields", space, "--json", "--address", address, cwd=tmp_path
-            )
+            done = await called_apart("space", "restore-fields", space, "--json", "--address", address, cwd=tmp_path)
             assert done.code == bool(done.json["left_out"]), done.err
             return {name: done.json[name] for name in ("documents", "left_out")}
 
