@@ -8,7 +8,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -21,10 +20,10 @@ from unittest.mock import patch
 from typer.testing import CliRunner
 
 from cluster.cli.app import app
-from cluster.documents.meter import Meter
 from cluster.tools.local.launcher import Launcher
 from cluster.tools.local.ports import choose_ports
 from cluster.tools.rpc import calls, gateways
+from tests.harness.shared_meter import meter_left_to_nodes
 
 ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 90
@@ -101,34 +100,12 @@ def called(*arguments: str, cwd: Path, stdin: str = "", **variables: str) -> Fin
     """
     kept: dict[str, str | None] = {name: None for name in os.environ if name.startswith("MOOT_")}
     kept |= {"XDG_CONFIG_HOME": str(cwd / ".config"), "COLUMNS": COLUMNS}
-    with contextlib.chdir(cwd), _meter_left_to_nodes():
+    with contextlib.chdir(cwd), meter_left_to_nodes():
         done = CliRunner().invoke(app, arguments, input=stdin, env={**kept, **variables})
     if done.exception is not None and not isinstance(done.exception, SystemExit):
         raise done.exception
     assert "Traceback" not in done.stderr, done.stderr
     return Finished(done.exit_code, done.stdout, done.stderr)
-
-
-@contextlib.contextmanager
-def _meter_left_to_nodes() -> Iterator[None]:
-    """Fail if this thread runs document code while a node runs on another one. Otherwise they would only collide by chance."""
-    thread = threading.current_thread()
-    has_node = any(each.name == "watchdog" for each in threading.enumerate())  # every running node has such a thread
-    if thread is threading.main_thread() or not has_node:
-        yield
-        return
-
-    begin = Meter.begin
-    shared = False
-
-    def observed(*arguments: Any, **named: Any) -> None:
-        nonlocal shared
-        shared = shared or threading.current_thread() is thread
-        begin(*arguments, **named)
-
-    with patch.object(Meter, "begin", observed):
-        yield
-    assert not shared, "the command shared the meter with a node in this process: run it with called_apart"
 
 
 @contextlib.contextmanager

@@ -21,6 +21,7 @@ from cluster.node.security import NodeSecurity
 from cluster.shard.map import nodes as registry
 from cluster.shard.map.nodes import RegisteredNode
 from cluster.tools.local.ports import choose_ports
+from tests.harness.shared_meter import meter_reserved
 from tests.leaks.check import no_leaks
 
 PORTS = (1, 2, 3)
@@ -48,7 +49,10 @@ async def a_cluster(folder: Path, **settings: Any) -> AsyncIterator[tuple[Node, 
     await node.start()
     try:
         await comes(lambda: bool(node.core.metadata.current.nodes) and bool(known(node, "n1").directory))
-        with patch.object(start_check, "CHECK_S", 20.0):  # it answers, also if this process stands still for a moment
+        with (
+            patch.object(start_check, "CHECK_S", 20.0),  # it answers, also if this process stands still for a moment
+            meter_reserved(),
+        ):
             async with no_leaks(node):
                 yield node, f"127.0.0.1:{ports[1]}"
     finally:
