@@ -11,7 +11,7 @@ import pytest
 
 import cluster.examples
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import ClusterError, Unavailable
+from cluster.errors import ClusterError, Unavailable, WrongCluster
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.backend import run_operation
@@ -67,10 +67,13 @@ async def assert_all_serve(machines, totals, context):
 
 
 def list_agreed(machines):
-    """Return the members that a majority of equal first maps entitles to serve."""
-    maps = {name: machines.list_first_map(name) for name in NAMES}
+    """Return the members that a majority of equal first maps entitles to serve.
+
+    An empty node exits if only a node of another cluster is listening. It then does not count, even with the usual map.
+    """
+    maps = {name: machines.list_first_map(name) for name in NAMES if not isinstance(machines.errors.get(name), WrongCluster)}
     ((usual, count),) = Counter(maps.values()).most_common(1)
-    return {name for name in NAMES if maps[name] == usual} if count > 1 else set()
+    return {name for name in maps if maps[name] == usual} if count > 1 else set()
 
 
 @pytest.mark.parametrize("seed", share(range(1, 81), 2))
@@ -102,6 +105,18 @@ async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, see
         for name in NAMES:
             await machines.start(Start(name, "own", ways[name]), **varied.draw())
         await assert_all_serve(machines, totals, "after a restart with settings that have no effect")
+
+
+async def test_a_node_that_meets_only_the_odd_one_exits_and_leaves_no_majority(tmp_path, monkeypatch):
+    settings = {"n3": {"processes": "1", "shard_count": DEFAULT_SHARDS}, "n1": {"shard_count": 3}, "n2": {"shard_count": 3}}
+    monkeypatch.setattr(start_check, "CHECK_S", 20.0)  # n3 answers, also if this process stands still for a moment
+    async with Machines(tmp_path, "secrets_file") as machines:
+        for name, own in settings.items():
+            await machines.start(Start(name, "own", "initial_nodes"), **own)
+            await comes(lambda name=name: name in machines.running or name in machines.errors)
+
+        assert {name: type(error) for name, error in machines.errors.items()} == {"n1": WrongCluster, "n2": WrongCluster}
+        assert list_agreed(machines) == set(machines.ready) == set()
 
 
 async def test_a_secure_node_with_another_cluster_id_learns_why_although_no_peer_answered_at_its_start(
