@@ -12,6 +12,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -137,7 +138,7 @@ def bench_steps(
     """
     chosen = [operation for operation in OPERATIONS if only in operation]
     source = SOURCE + "".join(HANDLER.format(place=place, operation=each) for place, each in enumerate(chosen))
-    code = bundle.from_source(source, name="spender").pinned(format).encode()
+    code = replace(bundle.from_source(source, name="spender"), format=format).encode()
     instance = BundleLoader().load(code).new(DocumentId("bench", "steps"))
     sender, limits = Principal("ann", "bench"), Limits(steps_max=steps)
     instance.run(Invocation("", b"{}", sender, 0, bytes(32), 1))

@@ -38,7 +38,7 @@ from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
 from cluster.documents.api.document import Document
-from cluster.documents.deploy.editions import NEWEST
+from cluster.documents.deploy.old_pins import NEWEST
 from cluster.errors import InvalidBundle
 from cluster.simulate import load
 from cluster.simulate.noninterference import difference

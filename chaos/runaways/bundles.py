@@ -131,8 +131,8 @@ def bundle_of(code: Python | JavaScript, steps: int = ENDLESS, *, padded: bool =
     padded: whether the bug spends its steps on filling memory, which takes little real time.
     """
     if isinstance(code, Python):
-        return _python(code, steps, padded, version).pinned(code.pin).encode()
-    return _javascript(code, steps, padded, version).pinned(code.pin).encode()
+        return _python(code, steps, padded, version).encode()
+    return _javascript(code, steps, padded, version).encode()
 
 
 def _python(code: Python, steps: int, padded: bool, version: int) -> Bundle:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.runaways.bundles import JavaScript, Python, Subject, Unsupported
-from cluster.documents.edition_rules import IDENTITY_CLAIMS
+from cluster.documents.stored_formats.rules import IDENTITY_CLAIMS
 
 _CONDITIONS: Final = Unsupported("policies are conditions, which cannot loop")
 _COUNT: Final = {"args": {"count": "int"}}

@@ -20,7 +20,7 @@ from chaos.checkers.violation import Violation
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
-from cluster.documents.deploy.bundle import FORMAT, Bundle, decode
+from cluster.documents.deploy.bundle import Bundle, decode
 from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
 from cluster.foundation.session.client_events import (
     Answered,
@@ -57,7 +57,7 @@ def searchable(bundle: bytes) -> bytes:
     """The same bundle with search indexes. The file lacks them, because some seeds deploy the file as release 0.2 would."""
     index = b'    searched = measure.index("number", of="owner", words="text", disclose=True)\n'
     index += b'    weighed = measure.index("number", of="owner", words="text", ranked=True, disclose=True)\n'
-    return decode(edited(bundle, lambda source: source + index)).pinned(FORMAT).encode()
+    return decode(edited(bundle, lambda source: source + index)).restamped().encode()
 
 
 def edited(bundle: bytes, edit: Callable[[bytes], bytes]) -> bytes:

@@ -17,9 +17,9 @@ state/                typed fields, tracked writes, rollback and patches
 sandbox/              the instrumentation that meters author code, and the builtins available to that code
 local_time/           time zones from the rules in a bundle, and cron schedules
 portable/             replacements for interpreter behaviour that differs between Python versions
+stored_formats/       the rules of earlier bundle formats, which replay needs
 wasm/                 (optional) documents compiled to WebAssembly
 typescript/           (optional) the library and build tool for documents written in TypeScript
-edition_rules.py      the named rules of each edition, with the first bundle format that has them
 verdicts.py           the results of other documents' policies, and the caller whose results code may use
 meter.py              the execution budget of the running command
 fibers.py             lets long work on one document pause, and resume in a later turn

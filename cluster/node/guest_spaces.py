@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.documents.deploy.bundle import decode
-from cluster.documents.edition_rules import GUEST_ACCESS
+from cluster.documents.stored_formats.rules import GUEST_ACCESS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle
 from cluster.foundation.text_files import json_of
 from cluster.shard.model.code.deployments import Space

@@ -14,7 +14,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from cluster.documents.edition_rules import PUBLIC_PAGES
+from cluster.documents.stored_formats.rules import PUBLIC_PAGES
 from cluster.shard.model.metadata_cache import MetadataCache
 
 KNOWN_MAX: Final = 4_096

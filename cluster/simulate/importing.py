@@ -34,8 +34,8 @@ from cluster.documents.deploy.bundle import (
     from_path,
     origins,
 )
-from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import Choice, Loaded, choose
 from cluster.documents.deploy.project import PYPROJECT, is_project, read_description, split_class
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram

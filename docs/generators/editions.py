@@ -11,14 +11,14 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.documents import edition_rules
-from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.old_pins import EDITIONS
+from cluster.documents.stored_formats import rules as edition_rules
 
 PAGE: Final = Path(__file__).parents[1] / "internals" / "formats.md"
 HEADING: Final = "### Changes in each bundle format"
 INTRODUCTION: Final = (
-    "`make pages` generates this section from `cluster/documents/edition_rules.py`. For the exact effect of a rule, search the "
-    "code for its name."
+    "`make pages` generates this section from `cluster/documents/stored_formats/rules.py`. For the exact effect of a rule, "
+    "search the code for its name."
 )
 
 

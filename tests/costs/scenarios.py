@@ -3,7 +3,7 @@
 from dataclasses import replace
 from unittest.mock import patch
 
-from cluster.documents.edition_rules import SHARED_POLICIES
+from cluster.documents.stored_formats.rules import SHARED_POLICIES
 from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal

@@ -9,7 +9,6 @@ from textwrap import indent
 
 import pytest
 
-from cluster.documents import edition_rules as rules
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.checks import lint
@@ -20,6 +19,7 @@ from cluster.documents.portable import attributes
 from cluster.documents.runtime import HTTP_CHANNEL, Code, Settings
 from cluster.documents.state.values.blob import HASH_DIGITS, UPLOAD_DIGITS
 from cluster.documents.state.values.table import SentTableType
+from cluster.documents.stored_formats import rules
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import Stage, loaded
 from tests.documents.rule_cases import error_of

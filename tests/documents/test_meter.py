@@ -5,7 +5,6 @@ from contextlib import contextmanager
 import pytest
 
 from cluster.documents import canonical_json, paced_msgpack
-from cluster.documents.edition_rules import FULL_METERING, IMMUTABLE_CLASSES, STEP_ALLOWANCE
 from cluster.documents.meter import (
     ALLOWANCE_PER_STEP,
     ITEMS_PER_POINT,
@@ -26,6 +25,7 @@ from cluster.documents.sandbox.builtin_methods import guarded_method
 from cluster.documents.state import Journal, StateRoot, field_spec
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.large_values import LEVELS_MAX, charge_key
+from cluster.documents.stored_formats.rules import FULL_METERING, IMMUTABLE_CLASSES, STEP_ALLOWANCE
 
 
 @contextmanager

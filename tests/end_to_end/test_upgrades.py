@@ -15,7 +15,7 @@ import pytest
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import code_hash, from_path
-from cluster.documents.deploy.editions import UNPINNED_FORMAT
+from cluster.documents.deploy.old_pins import UNPINNED_FORMAT
 from cluster.foundation.command_errors import Exit
 from cluster.shard.model.entries import CommandKind
 from cluster.tools.local.local_cluster import LocalNode

@@ -5,10 +5,10 @@ import re
 from pathlib import Path
 
 import pytest
-
-from cluster.documents import edition_rules
 from cluster.documents.deploy.edition_changes import CHANGES
-from cluster.documents.deploy.editions import EDITIONS
+
+from cluster.documents.deploy.old_pins import EDITIONS
+from cluster.documents.stored_formats import rules as edition_rules
 from docs.generators import editions
 
 PACKAGE = Path(__file__).parents[2] / "cluster"
@@ -70,7 +70,7 @@ def test_every_edition_change_names_a_rule(sources):
 @pytest.mark.slow
 def test_no_code_uses_a_bare_number_for_a_format(sources):
     found = [f"{path}:{line}" for path, source in sources.items() for line in find_bare_formats(source)]
-    assert not found, "name a rule of cluster/documents/edition_rules.py"
+    assert not found, "name a rule of cluster/documents/stored_formats/rules.py"
 
 
 @pytest.mark.parametrize(

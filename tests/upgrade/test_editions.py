@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from cluster.documents.deploy.bundle import decode
-from cluster.documents.deploy.editions import NEWEST
+from cluster.documents.deploy.old_pins import NEWEST
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 from tests.seeds import share

@@ -21,7 +21,7 @@ from chaos.privacy.revocation.circumstances import CONDITIONS, RESIDENCES, pad
 from chaos.privacy.revocation.guards import GUARDS
 from chaos.privacy.revocation.probes import PROBES, Attempt
 from chaos.privacy.revocation.world import DISMISSED, OWNER, SUCCESSOR, World, secret_of
-from cluster.documents.deploy.editions import NEWEST
+from cluster.documents.deploy.old_pins import NEWEST
 from cluster.simulate import Simulation, load
 
 DELAY: Final = timedelta(seconds=2)

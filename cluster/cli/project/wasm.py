@@ -12,7 +12,7 @@ import typer
 from cluster.cli.output import command, if_json, out, say
 from cluster.cli.space.deploy_edition import load
 from cluster.documents.deploy.bundle import MANIFEST, check_file_names, document_path, from_path
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.deploy.project import PACKAGE_JSON, source_in_typescript
 from cluster.documents.typescript.building import build_command as typescript_command
 from cluster.foundation.command_errors import WrongUsage

@@ -32,10 +32,10 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
         bundles += [each.bundle for each in each_class(bundles[0], load)]
     bundles.append(bundles[0].as_example())
     candidates = (
-        replace(bundle.pinned(pin), format=format).encode()
+        replace(bundle, format=format, marker=marker).encode()
         for bundle in bundles
         for format in range(FORMAT_MIN, FORMAT + 1)
-        for pin in (None, format)
+        for marker in (None, f"0.{format}".encode())
     )
     restored = [each.hex() for each in run(restore_bundles(cluster.routes, candidates))]
     if_json({"restored": restored})

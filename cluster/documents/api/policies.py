@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.api.policy_signatures import is_from_mixin, underlying, wrong_parameters, wrong_self
-from cluster.documents.edition_rules import POLICY_RESOLUTION
 from cluster.documents.state import FieldOptions, Record
+from cluster.documents.stored_formats.rules import POLICY_RESOLUTION
 
 Policy = Callable[..., bool]
 

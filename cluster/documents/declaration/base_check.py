@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.edition_rules import STRICT_BASES
 from cluster.documents.state import FieldOptions
+from cluster.documents.stored_formats.rules import STRICT_BASES
 
 if TYPE_CHECKING:
     from cluster.documents.deploy.checks.findings import Finding

@@ -21,7 +21,6 @@ from msgspec import UNSET
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import without_unknown
-from cluster.documents.edition_rules import STALE_LINKS
 from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
@@ -29,6 +28,7 @@ from cluster.documents.handlers.messages import target_of
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.state import StateType
 from cluster.documents.state.blob_store import holds_blobs
+from cluster.documents.stored_formats.rules import STALE_LINKS
 from cluster.errors import InvalidName
 from cluster.ids import Position, Principal, check_space
 

@@ -12,8 +12,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from cluster.documents.edition_rules import TYPE_SIZE_LIMIT
 from cluster.documents.source import children, class_name, walk
+from cluster.documents.stored_formats.rules import TYPE_SIZE_LIMIT
 
 EXPANDED_TYPES_MAX: Final = 2**18
 """Per bundle. Loading that many takes seconds."""

@@ -15,7 +15,6 @@ from cluster.documents.deploy.checks.immutable_records import mark_unchanging
 from cluster.documents.deploy.checks.mutable_globals import changeable
 from cluster.documents.deploy.checks.subclasses import stored_subclasses
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.edition_rules import DECLARATION_CHECKS, REFUSAL_PAYLOADS
 from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.author_types import PREFIX
@@ -24,6 +23,7 @@ from cluster.documents.state import Event, Record, Refused
 from cluster.documents.state.record_redaction import redactor_of
 from cluster.documents.state.values.annotations import cause_and_fix
 from cluster.documents.state.values.record import record_type_of
+from cluster.documents.stored_formats.rules import DECLARATION_CHECKS, REFUSAL_PAYLOADS
 
 
 def unsuitable_in(modules: BundleModules, analysis: Analysis) -> list[Finding]:

@@ -8,7 +8,7 @@ from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.used_names import reachable_names
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.edition_rules import ENTRY_CLASS_SEARCH
+from cluster.documents.stored_formats.rules import ENTRY_CLASS_SEARCH
 
 
 def document_class(modules: BundleModules, entry: str, wanted: str, semantics: int) -> type[Document] | Finding:

@@ -24,11 +24,11 @@ from cluster.documents.declaration.class_reader import is_constant
 from cluster.documents.declaration.overrides import masked_field
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.edition_rules import POLICY_RESOLUTION
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import FieldOptions, Record, state_type
 from cluster.documents.state.load_registry import LoadRegistry, taking_census
 from cluster.documents.state.values.record import RecordType, record_type_of
+from cluster.documents.stored_formats.rules import POLICY_RESOLUTION
 
 _IGNORED: Final = (
     "privacy",

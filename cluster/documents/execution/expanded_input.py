@@ -15,7 +15,6 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents import canonical_json
-from cluster.documents.edition_rules import PARSING_STEPS, UNMETERED_DEFAULTS_LIMIT
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
 from cluster.documents.handlers.outbox import OVERSIZED, decode_delivery
@@ -36,6 +35,7 @@ from cluster.documents.state.patches.patch import steps_of
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.table import TableType
+from cluster.documents.stored_formats.rules import PARSING_STEPS, UNMETERED_DEFAULTS_LIMIT
 from cluster.errors import RejectedError, TooLarge, UnknownChannel
 from cluster.foundation.decoding import UNDECODABLE
 

@@ -9,12 +9,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from cluster.documents import canonical_json
-from cluster.documents.edition_rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
 from cluster.documents.execution.triggers import Trigger
 from cluster.documents.handlers.author_errors import budget_error, check_no_fault, error_id_of, refusal_body, traceback_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import StaleEdit
+from cluster.documents.stored_formats.rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
 
 if TYPE_CHECKING:
     from cluster.documents.execution.program import DocumentProgram

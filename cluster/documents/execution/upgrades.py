@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import flows_changed, handlers_gone, plan_migration, translate_path
-from cluster.documents.edition_rules import CLAIMS_PER_DEPLOYMENT, RECORD_UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
@@ -28,6 +27,7 @@ from cluster.documents.runtime import NO_RENAMES, Code, Invocation, Outcome, Ren
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
+from cluster.documents.stored_formats.rules import CLAIMS_PER_DEPLOYMENT, RECORD_UPGRADES
 from cluster.documents.verdicts import NO_CALLER
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId

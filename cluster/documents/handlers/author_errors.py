@@ -13,7 +13,6 @@ from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encodable
-from cluster.documents.edition_rules import ASK_SIZE_LIMIT, LIBRARY_STEPS, REDACTED_OUTCOMES
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.handlers.refusals import carried_by, constructor_of, quotes_hidden
@@ -27,6 +26,7 @@ from cluster.documents.state import Refused
 from cluster.documents.state.errors import is_text_made
 from cluster.documents.state.quoting import is_quotable
 from cluster.documents.state.values.annotations import json_form
+from cluster.documents.stored_formats.rules import ASK_SIZE_LIMIT, LIBRARY_STEPS, REDACTED_OUTCOMES
 
 FRAMES_MAX: Final = 20
 """Maximum number of frames shown in a traceback. The innermost frames are kept."""

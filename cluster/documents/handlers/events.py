@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Final
 from cluster.documents.api.document import Document, anyone, is_policy
 from cluster.documents.api.policies import NOBODY
 from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
-from cluster.documents.edition_rules import EVENT_POLICIES
 from cluster.documents.handlers.event_encoding import encode_event
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Event, Record
+from cluster.documents.stored_formats.rules import EVENT_POLICIES
 from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal
 

@@ -14,12 +14,12 @@ from typing import Any, Final, NamedTuple, get_type_hints
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import defaults_of
-from cluster.documents.edition_rules import DETAILED_ERRORS
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import StateType, state_type
 from cluster.documents.state.blob_store import holds_blobs
+from cluster.documents.stored_formats.rules import DETAILED_ERRORS
 from cluster.ids import SYSTEM_SPACE, Principal, check_key, check_space
 
 

@@ -19,7 +19,15 @@ from typing import Any, Final, TypeVar, get_origin, overload
 
 from cluster.documents import canonical_json
 from cluster.documents.api.newer_values import without_unknown
-from cluster.documents.edition_rules import (
+from cluster.documents.http import multipart, multipart_format3
+from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
+from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
+from cluster.documents.sandbox.exception_messages import AUTHORED
+from cluster.documents.state import Blob, Refused, StateType, json_coercion, state_type
+from cluster.documents.state.errors import known_as
+from cluster.documents.state.types import MembersType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.stored_formats.rules import (
     FULL_MULTIPART,
     HTTP_HEADERS,
     JSON_COERCION,
@@ -29,14 +37,6 @@ from cluster.documents.edition_rules import (
     NESTED_MULTIPART,
     TRAILING_JSON_MEMBERS,
 )
-from cluster.documents.http import multipart, multipart_format3
-from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
-from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
-from cluster.documents.sandbox.exception_messages import AUTHORED
-from cluster.documents.state import Blob, Refused, StateType, json_coercion, state_type
-from cluster.documents.state.errors import known_as
-from cluster.documents.state.types import MembersType
-from cluster.documents.state.values.dicts import DictType
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ introduced is removed `if METER.semantics >= PORTABLE_SINCE`. tests/documents/po
 import sys
 from typing import Final
 
-from cluster.documents.edition_rules import FIRST_FORMAT, PORTABILITY
+from cluster.documents.stored_formats.rules import FIRST_FORMAT, PORTABILITY
 
 PORTABLE_SINCE: Final = PORTABILITY if sys.version_info < (3, 14) else FIRST_FORMAT
 """The first bundle format that gets this package's replacements on the running interpreter."""

@@ -30,9 +30,9 @@ from uuid import UUID, SafeUUID
 
 import msgspec
 
-from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.meter import METER
 from cluster.documents.portable import iso_8601
+from cluster.documents.stored_formats.rules import PORTABILITY
 
 _TEXT: Final = (
     "capitalize center count endswith expandtabs find index isalnum isalpha isascii isdigit islower isspace istitle isupper "

@@ -15,8 +15,8 @@ from operator import index, indexOf
 from types import BuiltinMethodType
 from typing import Any, Final
 
-from cluster.documents.edition_rules import OBJECTS_IN_ERRORS
 from cluster.documents.meter import METER
+from cluster.documents.stored_formats.rules import OBJECTS_IN_ERRORS
 
 _QUOTED: Final = frozenset({str, bytes, int, float, bool, type(None), type})
 _CONTAINERS: Final = {

@@ -13,9 +13,9 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, with_allowance
+from cluster.documents.stored_formats.rules import PORTABILITY
 from cluster.ids import Principal
 
 _ORDERED: Final = frozenset({bool, int, float, Decimal, str, bytes, date, datetime, time, timedelta, UUID, Principal})

@@ -8,12 +8,12 @@ from types import BuiltinFunctionType, FunctionType, GenericAlias, MethodType, M
 from typing import Any, Final
 from uuid import UUID
 
-from cluster.documents.edition_rules import LIBRARY_STEPS, PORTABILITY, STATE_ISINSTANCE
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_since, with_allowance
 from cluster.documents.portable.unicode_versions import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
+from cluster.documents.stored_formats.rules import LIBRARY_STEPS, PORTABILITY, STATE_ISINSTANCE
 
 PREFIX: Final = "moot_bundle_"
 """The name prefix of the package that contains a bundle's modules."""

@@ -22,15 +22,6 @@ from types import FunctionType, GenericAlias, MethodDescriptorType, MethodType, 
 from typing import Any, Final
 
 from cluster.documents.api.document import Document
-from cluster.documents.edition_rules import (
-    FULL_METERING,
-    PORTABILITY,
-    PYTHON_LIBRARY,
-    REPRICED_CALLS,
-    STEP_ALLOWANCE,
-    TEXT_ENCODINGS,
-    UNBOUND_MUTATORS,
-)
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
@@ -69,6 +60,15 @@ from cluster.documents.sandbox.rewrite.instrument import AMBIENT_METHODS, IMPORT
 from cluster.documents.state import Dict, OrderedSet, Record, Table, Text
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node
+from cluster.documents.stored_formats.rules import (
+    FULL_METERING,
+    PORTABILITY,
+    PYTHON_LIBRARY,
+    REPRICED_CALLS,
+    STEP_ALLOWANCE,
+    TEXT_ENCODINGS,
+    UNBOUND_MUTATORS,
+)
 
 _Guard = Callable[..., Any]
 _LETTERS = unicodedata.ucd_3_2_0

@@ -15,11 +15,11 @@ from typing import Any, Final, NoReturn
 
 from msgspec import Struct, structs
 
-from cluster.documents.edition_rules import FROZEN_CONSTANTS, UNBOUND_MUTATORS
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.ordered_sets import PlainSet
 from cluster.documents.state.errors import known_as
+from cluster.documents.stored_formats.rules import FROZEN_CONSTANTS, UNBOUND_MUTATORS
 
 
 def _refuse(*_: object, **__: object) -> NoReturn:

@@ -16,12 +16,12 @@ from decimal import Decimal
 from types import MappingProxyType, NoneType
 from typing import Any, Final, TypeVar, get_args
 
-from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked, with_allowance
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.large_values import TYPE_EXPRESSIONS
 from cluster.documents.state.values.scalars import DECIMAL_DIGITS_MAX, SCALARS
+from cluster.documents.stored_formats.rules import FULL_METERING
 from cluster.ids import Position
 
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from datetime import date, datetime, time, tzinfo
 from typing import Any, Final
 
-from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import ITEMS_PER_STEP, charge_items, charge_since
+from cluster.documents.stored_formats.rules import FULL_METERING
 
 DAYS: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 MONTHS: Final = (

@@ -10,8 +10,8 @@ import re
 import unicodedata
 from typing import Any, Final
 
-from cluster.documents.edition_rules import EXCEPTION_TEXT, LIBRARY_STEPS, PORTABILITY
 from cluster.documents.meter import METER, charge_items, with_allowance
+from cluster.documents.stored_formats.rules import EXCEPTION_TEXT, LIBRARY_STEPS, PORTABILITY
 from cluster.errors import InvalidName
 
 AUTHORED: Final = "_moot_authored"

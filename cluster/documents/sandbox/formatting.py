@@ -21,17 +21,6 @@ from string import Formatter
 from types import EllipsisType, FunctionType, MethodType, NotImplementedType
 from typing import Any, Final
 
-from cluster.documents.edition_rules import (
-    BOUNDED_ERRORS,
-    EMPTY_DATACLASS_TEXT,
-    EXCEPTION_TEXT,
-    FULL_METERING,
-    LIBRARY_STEPS,
-    OBJECTS_IN_ERRORS,
-    PORTABILITY,
-    TEXT_NESTING,
-    VALUE_FORMATTING,
-)
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
 from cluster.documents.portable import PORTABLE_SINCE
@@ -46,6 +35,17 @@ from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, Tab
 from cluster.documents.state.errors import text_of_refusal
 from cluster.documents.state.values.record import repr_of_record
 from cluster.documents.state.values.scalars import ENCODED_SCALARS
+from cluster.documents.stored_formats.rules import (
+    BOUNDED_ERRORS,
+    EMPTY_DATACLASS_TEXT,
+    EXCEPTION_TEXT,
+    FULL_METERING,
+    LIBRARY_STEPS,
+    OBJECTS_IN_ERRORS,
+    PORTABILITY,
+    TEXT_NESTING,
+    VALUE_FORMATTING,
+)
 from cluster.errors import InvalidName
 from cluster.foundation.import_alias import PACKAGE
 from cluster.ids import Position, Principal

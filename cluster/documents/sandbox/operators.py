@@ -17,19 +17,6 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
-from cluster.documents.edition_rules import (
-    EMPTY_DATACLASS_IDENTITY,
-    ENUM_VALUES,
-    FROZEN_CONSTANTS,
-    FULL_METERING,
-    IDENTITY_BY_VALUE,
-    LIBRARY_STEPS,
-    PORTABILITY,
-    PORTABLE_UNIONS,
-    POWERS,
-    PYTHON_LIBRARY,
-    SET_LIKE_VIEWS,
-)
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.sandbox.author_types import UNION_TYPES
 from cluster.documents.sandbox.constants import ConstantList
@@ -60,6 +47,19 @@ from cluster.documents.sandbox.rounded_math import power, power_of_format_1
 from cluster.documents.state import Blob, Dict, Record
 from cluster.documents.state.iterables import is_among, metered
 from cluster.documents.state.large_values import charge_key
+from cluster.documents.stored_formats.rules import (
+    EMPTY_DATACLASS_IDENTITY,
+    ENUM_VALUES,
+    FROZEN_CONSTANTS,
+    FULL_METERING,
+    IDENTITY_BY_VALUE,
+    LIBRARY_STEPS,
+    PORTABILITY,
+    PORTABLE_UNIONS,
+    POWERS,
+    PYTHON_LIBRARY,
+    SET_LIKE_VIEWS,
+)
 
 T = TypeVar("T")
 

@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, MutableSet, Set
 from typing import Any, TypeVar
 
-from cluster.documents.edition_rules import SET_LIKE_VIEWS
 from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.sandbox.costs import charge_hash
 from cluster.documents.state.iterables import metered
+from cluster.documents.stored_formats.rules import SET_LIKE_VIEWS
 
 T = TypeVar("T")
 

@@ -24,7 +24,6 @@ from decimal import Decimal
 from types import FunctionType
 from typing import Any, Final, NoReturn
 
-from cluster.documents.edition_rules import LIBRARY_STEPS, PORTABILITY, PORTABLE_CLASSES, PYTHON_LIBRARY, SHARED_IMMUTABLES
 from cluster.documents.meter import (
     METER,
     charge,
@@ -64,6 +63,13 @@ from cluster.documents.sandbox.stdlib.trigonometry import ANGLES
 from cluster.documents.sandbox.value_identity import first_of, is_alike
 from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
+from cluster.documents.stored_formats.rules import (
+    LIBRARY_STEPS,
+    PORTABILITY,
+    PORTABLE_CLASSES,
+    PYTHON_LIBRARY,
+    SHARED_IMMUTABLES,
+)
 
 _MISSING: Final = object()
 _GUARD_BITS: Final = 64

@@ -10,8 +10,8 @@ import encodings
 from functools import lru_cache
 from typing import Final
 
-from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.meter import METER, charge, charge_items, charge_visited
+from cluster.documents.stored_formats.rules import PORTABILITY
 
 _SPELLINGS: Final = {
     "utf-8": "utf_8 utf8 u8 utf cp65001",

@@ -11,13 +11,13 @@ from collections.abc import Iterator, Sized
 from types import GenericAlias
 from typing import Any, Final, NoReturn
 
-from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.sandbox.rewrite.instrument import TYPE_MAKERS
 from cluster.documents.sandbox.stdlib.collection_types import DefaultDict, Deque, OrderedDict
 from cluster.documents.state.quoting import charge_quote
+from cluster.documents.stored_formats.rules import FULL_METERING
 
 TYPE_STEPS: Final = 256
 MEMBER_STEPS: Final = 32

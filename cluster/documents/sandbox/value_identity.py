@@ -13,11 +13,11 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from cluster.documents.edition_rules import CACHING_BY_VALUE, SHARED_IMMUTABLES
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import SCALAR_TYPES
 from cluster.documents.state import Blob
 from cluster.documents.state.values.frozen import is_storable
+from cluster.documents.stored_formats.rules import CACHING_BY_VALUE, SHARED_IMMUTABLES
 
 _FIRST: Final = object()
 """The key marker for the entries that `first_of` caches in `METER.kept`."""

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from cluster.documents.edition_rules import DECLARATION_CHECKS, EXTENDED_FIELD_TYPES
 from cluster.documents.meter import METER
+from cluster.documents.stored_formats.rules import DECLARATION_CHECKS, EXTENDED_FIELD_TYPES
 
 WINDOW_ROWS_MAX: Final = 1_000
 """The default limit on the number of rows that a viewer may request in a window."""

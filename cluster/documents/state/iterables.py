@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 
-from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since, check_affordable
+from cluster.documents.stored_formats.rules import FULL_METERING
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from itertools import chain
 from types import GenericAlias, UnionType
 from typing import Any, Final, TypeVar
 
-from cluster.documents.edition_rules import FULL_METERING
 from cluster.documents.meter import METER, charge_since
+from cluster.documents.stored_formats.rules import FULL_METERING
 
 T = TypeVar("T")
 

@@ -21,10 +21,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.edition_rules import STORED_OBJECTS, VALIDATION_STEPS
 from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited, pause_point
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
+from cluster.documents.stored_formats.rules import STORED_OBJECTS, VALIDATION_STEPS
 
 if TYPE_CHECKING:
     from cluster.documents.state.values.index import Indexes

@@ -17,7 +17,6 @@ from collections.abc import Mapping, Set
 from dataclasses import replace
 from typing import Any
 
-from cluster.documents.edition_rules import MERGED_ENUM_KEYS
 from cluster.documents.state.conversion import PARTS, describe_renumbering, members
 from cluster.documents.state.root import FieldSpec
 from cluster.documents.state.types import MembersType, OptionalType, StateType
@@ -28,6 +27,7 @@ from cluster.documents.state.values.scalars import EnumType
 from cluster.documents.state.values.sets import OrderedSet, OrderedSetType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType
+from cluster.documents.stored_formats.rules import MERGED_ENUM_KEYS
 
 
 class _RenewedEnum(EnumType):

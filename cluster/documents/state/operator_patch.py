@@ -18,7 +18,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from cluster.documents.edition_rules import REPAIR_EQUALITY
 from cluster.documents.meter import METER
 from cluster.documents.state.node import Node
 from cluster.documents.state.patches.patch import Patch, same, steps_of
@@ -30,6 +29,7 @@ from cluster.documents.state.values.record import Record, record_type_of
 from cluster.documents.state.values.sets import OrderedSet
 from cluster.documents.state.values.table import Table
 from cluster.documents.state.values.text import Text
+from cluster.documents.stored_formats.rules import REPAIR_EQUALITY
 
 OPERATIONS_MAX: Final = 1000
 """The maximum number of operations in one patch."""

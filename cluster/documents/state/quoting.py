@@ -13,9 +13,9 @@ from itertools import chain, islice
 from types import MappingProxyType, MethodType
 from typing import Any, Final, get_args
 
-from cluster.documents.edition_rules import BOUNDED_ERRORS
 from cluster.documents.meter import METER
 from cluster.documents.state.large_values import FLAT_TYPES, LEVELS_MAX, TYPE_EXPRESSIONS, charge_parts
+from cluster.documents.stored_formats.rules import BOUNDED_ERRORS
 
 PARTS_MAX: Final = 10_000
 CHARACTERS_PER_PART: Final = 1024

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.edition_rules import DETAILED_ERRORS, FIRST_FORMAT
 from cluster.documents.meter import METER, paced
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import Node, check_depth
+from cluster.documents.stored_formats.rules import DETAILED_ERRORS, FIRST_FORMAT
 
 Schema = dict[str, Any]
 

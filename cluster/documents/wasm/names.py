@@ -7,7 +7,7 @@ import unicodedata
 from inspect import Parameter
 from typing import Any, Final
 
-from cluster.documents.edition_rules import EXTENDED_MANIFESTS
+from cluster.documents.stored_formats.rules import EXTENDED_MANIFESTS
 
 WORDS: Final = frozenset(word for word in keyword.kwlist if word.islower())
 """The Python keywords that are nevertheless allowed as names of fields, functions and arguments."""

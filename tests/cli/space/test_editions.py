@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT, format_of, from_source
-from cluster.documents.deploy.editions import pin_of_project
+from cluster.documents.deploy.old_pins import pin_of_project
 from cluster.errors import InvalidBundle, UnknownSpace
 from cluster.foundation.command_errors import Exit
 from cluster.tools.projects.scaffold import Template

@@ -14,7 +14,7 @@ from unicodedata import normalize
 
 import pytest
 
-from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.old_pins import EDITIONS
 from tests.compatibility.behavior.corrections import numbers
 from tests.compatibility.behavior.generate_library import USERS, generate_library
 from tests.seeds import at_both_sizes, first_seed

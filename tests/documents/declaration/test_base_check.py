@@ -9,8 +9,8 @@ import pytest
 from cluster.ai.chat_document import ChatDocument
 from cluster.client import Blob, Refusal, connect
 from cluster.documents.deploy.bundle import from_path, from_source
-from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.typescript.building import build
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.yjs.ydocument import YDocument

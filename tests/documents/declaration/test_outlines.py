@@ -3,10 +3,10 @@
 from textwrap import indent
 
 import pytest
+from cluster.documents.deploy.edition_changes import CHANGES
 
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, decode_outline
 from cluster.documents.declaration.scopes import may_have_scope
-from cluster.documents.deploy.edition_changes import CHANGES
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import deployed, loaded
 

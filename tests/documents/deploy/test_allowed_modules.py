@@ -6,7 +6,7 @@ from cluster.documents.deploy import allowed_modules
 from cluster.documents.deploy.allowed_modules import NAMES, SINCE
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.edition_rules import EXTENDED_IMPORTS, FIRST_FORMAT, FULL_METERING, SHADOWED_MODULES
+from cluster.documents.stored_formats.rules import EXTENDED_IMPORTS, FIRST_FORMAT, FULL_METERING, SHADOWED_MODULES
 from cluster.errors import InvalidBundle
 
 DOCUMENT = b"from cluster import Document, anyone\nclass Box(Document):\n    gate = anyone\n"

@@ -8,12 +8,12 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from cluster.cli.space.editions import effects
 
 from cluster import Refused
 from cluster.cli.space.deploy_edition import load as load_bundle
-from cluster.cli.space.editions import effects
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.typescript.building import build
 from cluster.simulate import load

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.documents.declaration.compatibility import find_misnamed_fields, flows_changed, hooks_needed, unread
 from cluster.documents.deploy.version_check import fields_reset, keeps_values
-from cluster.documents.edition_rules import RECORD_UPGRADES, RENAMES_TO_USED_NAMES
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
+from cluster.documents.stored_formats.rules import RECORD_UPGRADES, RENAMES_TO_USED_NAMES
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded

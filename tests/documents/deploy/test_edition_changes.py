@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
-
 from cluster.documents.deploy.edition_changes import CHANGES
+
 from tests.documents.conftest import Stage, loaded
 
 HEAD = """from cluster import Command, Document, Maybe, Presence, Principal, Record, Request, Table, anyone, field, on, read

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 import cluster
-from cluster.documents import edition_rules
 from cluster.documents.deploy.bundle import FORMAT, from_source
-from cluster.documents.deploy.edition_choice import choose
-from cluster.documents.deploy.editions import format_named
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.old_pins import format_named
 from cluster.documents.meter import Meter
+from cluster.documents.stored_formats import rules as edition_rules
 from cluster.errors import InvalidBundle
 
 HEAD = """from typing import Annotated

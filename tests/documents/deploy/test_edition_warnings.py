@@ -3,17 +3,17 @@
 import json
 
 import pytest
+from cluster.documents.deploy.edition_changes import CHANGES
 
 from cluster.documents.deploy.bundle import EXAMPLE_FILE, FORMAT, Bundle, from_path, from_source
 from cluster.documents.deploy.checks.link_check import may_link
 from cluster.documents.deploy.checks.omitted_files import omission_warnings
-from cluster.documents.deploy.edition_changes import CHANGES
-from cluster.documents.deploy.edition_choice import Choice
-from cluster.documents.deploy.editions import ignored_pins_in
 from cluster.documents.deploy.fingerprints import examples
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import Choice
+from cluster.documents.deploy.old_pins import ignored_pins_in
 from cluster.documents.deploy.project import check_keys
-from cluster.documents.edition_rules import ALL_SERVABLE_FILES, REVISED_BASES, STRICT_BASES, STRICT_PROJECT_KEYS
+from cluster.documents.stored_formats.rules import ALL_SERVABLE_FILES, REVISED_BASES, STRICT_BASES, STRICT_PROJECT_KEYS
 from cluster.errors import InvalidBundle
 
 HEAD = """from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, decode, from_path
-from cluster.documents.deploy.editions import EDITIONS
+from cluster.documents.deploy.old_pins import EDITIONS
 from cluster.errors import InvalidBundle
 
 CODE = "from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.deploy.bundle import Bundle, from_source
-from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
 from cluster.errors import InvalidBundle
 
 PIN = '# moot: edition = "0.7"'

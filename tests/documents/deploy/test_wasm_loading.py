@@ -12,7 +12,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.wasm_loading import CompiledManifest, load_manifest, read_schema
-from cluster.documents.edition_rules import STRICT_SOURCE_MAPS
+from cluster.documents.stored_formats.rules import STRICT_SOURCE_MAPS
 from cluster.errors import InvalidBundle
 from tests.documents.wasm.auctions import ECHO, compiled
 

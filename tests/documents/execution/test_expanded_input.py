@@ -6,11 +6,11 @@ from contextlib import nullcontext
 import msgspec
 import pytest
 
-from cluster.documents.edition_rules import PARSING_STEPS
 from cluster.documents.execution import expanded_input
 from cluster.documents.execution.expanded_input import COSTLY, check_message, check_repair, check_state, is_costly
 from cluster.documents.runtime import HTTP_CHANNEL, Settings
 from cluster.documents.state.expansion import Expansion
+from cluster.documents.stored_formats.rules import PARSING_STEPS
 from cluster.errors import TooLarge
 from tests.documents.conftest import loaded
 

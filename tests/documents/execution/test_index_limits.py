@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from cluster.documents.edition_rules import CLIENT_INDEX_LIMITS, INDEX_LIMITS
 from cluster.documents.runtime import Code, Invocation
+from cluster.documents.stored_formats.rules import CLIENT_INDEX_LIMITS, INDEX_LIMITS
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from cluster.documents.edition_rules import CLAIMS_PER_DEPLOYMENT
 from cluster.documents.execution.copied_state import LATE_MS_MAX, check_roles
 from cluster.documents.handlers import identities
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
+from cluster.documents.stored_formats.rules import CLAIMS_PER_DEPLOYMENT
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.ids import DocumentId, Principal

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, Unavailable
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import needs_node, project, with_packages

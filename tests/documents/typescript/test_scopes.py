@@ -8,7 +8,7 @@ import pytest
 
 from chaos.documents import helpdesk
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle, PermissionDenied
 from cluster.ids import DocumentId, Principal

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.errors import HandlerFailed, InvalidBundle
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import build, needs_node, project, with_packages

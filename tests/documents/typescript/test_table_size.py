@@ -9,10 +9,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from cluster.documents.deploy.edition_changes import CHANGES
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.edition_changes import CHANGES
-from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.new_code import choose
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import build, needs_node, project, with_packages
 

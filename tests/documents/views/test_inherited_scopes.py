@@ -11,8 +11,8 @@ import pytest
 
 from cluster.documents.declaration.scopes import may_have_scope
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.views.indexes import Scope
 from cluster.errors import InvalidBundle, PermissionDenied
 from cluster.foundation.session.operations import Kind, Operation

@@ -7,8 +7,8 @@ import pytest
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle
-from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.new_code import choose
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId

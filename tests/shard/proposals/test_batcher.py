@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
-from cluster.documents.edition_rules import FILES_IN_ANSWERS
 from cluster.documents.fibers import FIBERS
 from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Limits, LinkUses
+from cluster.documents.stored_formats.rules import FILES_IN_ANSWERS
 from cluster.errors import (
     AskClosed,
     BalanceExhausted,

@@ -16,7 +16,6 @@ shared_arguments.py   detects flows that expect to see another flow's changes to
 aliasing.py           rejects handlers that would store one object in two places of the state
 subclasses.py         rejects code that stores a record in a field of its base class
 used_names.py         attributes refusals and events to the document classes that use them
-record_strings.py     finds conversions of records with hidden fields to strings
 filled_fields.py      finds the fields that an upgrade may fill
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers

@@ -25,14 +25,6 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.newer_syntax import newer_syntax
 from cluster.documents.deploy.checks.registries import run_when_loading
 from cluster.documents.deploy.checks.undefined_names import imported_modules, unbound
-from cluster.documents.edition_rules import (
-    EXTENDED_SYNTAX,
-    FIRST_FORMAT,
-    GRPC_NAMES,
-    IDENTITY_CLAIMS,
-    MEMBER_LIMIT,
-    PUBLIC_PAGES,
-)
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.sandbox.date_formats import unread
@@ -56,6 +48,14 @@ from cluster.documents.source import (
     walk,
 )
 from cluster.documents.state.values.table import INSTEAD
+from cluster.documents.stored_formats.rules import (
+    EXTENDED_SYNTAX,
+    FIRST_FORMAT,
+    GRPC_NAMES,
+    IDENTITY_CLAIMS,
+    MEMBER_LIMIT,
+    PUBLIC_PAGES,
+)
 
 FINDINGS_MAX: Final = 200
 MEMBERS_MAX: Final = 1_000

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from cluster.documents.edition_rules import PORTABILITY
 from cluster.documents.portable.unicode_versions import JOINERS, has_newer
+from cluster.documents.stored_formats.rules import PORTABILITY
 
 _NAMED_ESCAPE: Final = re.compile(r"\\(?:N\{([^}]*)\}|.)", re.DOTALL)
 

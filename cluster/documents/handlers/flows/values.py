@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import msgspec
 
 from cluster.documents import canonical_json
-from cluster.documents.edition_rules import FLOW_VARIABLES
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.flows.shared_values import COPIED, LENT
 from cluster.documents.handlers.flows.types import describe, empty_container
@@ -40,6 +39,7 @@ from cluster.documents.state.node import DEPTH_MAX, Node, hand_out
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.scalars import ENCODED_SCALARS
 from cluster.documents.state.values.tuples import FixedTupleType
+from cluster.documents.stored_formats.rules import FLOW_VARIABLES
 from cluster.ids import Position
 
 if TYPE_CHECKING:

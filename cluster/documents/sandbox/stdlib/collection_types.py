@@ -10,7 +10,6 @@ import collections
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from cluster.documents.edition_rules import FULL_METERING, PORTABILITY
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import is_totally_ordered, sort
@@ -20,6 +19,7 @@ from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_hash, char
 from cluster.documents.sandbox.iteration import Lazy, list_of
 from cluster.documents.sandbox.rewrite.instrument import KEYED_METHODS
 from cluster.documents.state import Dict
+from cluster.documents.stored_formats.rules import FULL_METERING, PORTABILITY
 
 NAMED_TUPLE_STEPS: Final = 1_000
 

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from cluster.documents.edition_rules import EXTENDED_COPIES, OBJECT_COPY_STEPS
 from cluster.documents.meter import METER, charge, charge_items, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import PREFIX, ordinary
 from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_hash, charge_traversal
@@ -23,6 +22,7 @@ from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
 from cluster.documents.sandbox.value_identity import attributes_of, is_value
 from cluster.documents.state import Blob, Dict, List, OrderedSet, Record
 from cluster.documents.state.fields import ABSENT
+from cluster.documents.stored_formats.rules import EXTENDED_COPIES, OBJECT_COPY_STEPS
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
 """Immutable types, whose values are shared rather than copied."""

@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from datetime import time
 from typing import Any, Final
 
-from cluster.documents.edition_rules import DETAILED_ERRORS, EXTENDED_FIELD_TYPES, TABLE_RESULTS
 from cluster.documents.meter import METER
 from cluster.documents.state.load_registry import note_metadata
 from cluster.documents.state.types import KeyType, NoneType, OptionalType, Schema, StateType, as_key
@@ -31,6 +30,7 @@ from cluster.documents.state.values.table import SentTableType, Table, TableType
 from cluster.documents.state.values.tally import TALLY, Tally
 from cluster.documents.state.values.text import Text, TextType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType, check_items, is_named_tuple, named_tuple_type
+from cluster.documents.stored_formats.rules import DETAILED_ERRORS, EXTENDED_FIELD_TYPES, TABLE_RESULTS
 
 __all__ = ["KeyType", "RecordType", "Schema", "StateType", "TableType", "state_type"]
 

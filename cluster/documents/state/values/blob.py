@@ -29,7 +29,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from cluster.documents.edition_rules import NORMALIZED_MEDIA_TYPES
 from cluster.documents.meter import METER, charge_items, charge_visited
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import Schema, StateType, expected
@@ -40,6 +39,7 @@ from cluster.documents.state.values.media_types import (
     normalize_media_type,
 )
 from cluster.documents.state.values.scalars import BytesType
+from cluster.documents.stored_formats.rules import NORMALIZED_MEDIA_TYPES
 from cluster.errors import TooLarge
 
 BLOB_BYTES_MAX: Final = 256 * 1024

@@ -13,14 +13,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapp
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from cluster.documents.edition_rules import (
-    FULL_METERING,
-    NEW_ENTRY_STEPS,
-    PRINCIPALS_EQUAL_STRINGS,
-    REPRICED_CALLS,
-    STATE_OPERATORS,
-    STORED_OBJECTS,
-)
 from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited, paced
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
@@ -39,6 +31,14 @@ from cluster.documents.state.node import (
 )
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
+from cluster.documents.stored_formats.rules import (
+    FULL_METERING,
+    NEW_ENTRY_STEPS,
+    PRINCIPALS_EQUAL_STRINGS,
+    REPRICED_CALLS,
+    STATE_OPERATORS,
+    STORED_OBJECTS,
+)
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -22,12 +22,12 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.edition_rules import DECLARATION_CHECKS, EXACT_ASSIGNMENT
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.node import check_immutable
 from cluster.documents.state.types import MembersType, StateType, expected, prefix_error
+from cluster.documents.stored_formats.rules import DECLARATION_CHECKS, EXACT_ASSIGNMENT
 
 _MADE_BY_US = frozenset({"__init__", "__post_init__", "__new__", "__eq__", "__hash__", "__getattribute__", "__setattr__"})
 _STRUCT_OPTIONS: dict[str, Any] = {"array_like": False, "forbid_unknown_fields": False, "tag": None, "rename": None}

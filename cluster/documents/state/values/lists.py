@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
 from typing import Any, SupportsIndex, TypeVar, overload
 
-from cluster.documents.edition_rules import FULL_METERING, IN_PLACE_REPETITION, LIVE_LIST_LOOPS, STATE_OPERATORS, STORED_OBJECTS
 from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, paced, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
@@ -23,6 +22,13 @@ from cluster.documents.state.locations import admit_under, log, log_all, place, 
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import in_utc
+from cluster.documents.stored_formats.rules import (
+    FULL_METERING,
+    IN_PLACE_REPETITION,
+    LIVE_LIST_LOOPS,
+    STATE_OPERATORS,
+    STORED_OBJECTS,
+)
 
 MOVE_SHIFT = 6
 """The base-2 logarithm of the number of elements that can be shifted for one step."""

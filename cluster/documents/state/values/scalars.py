@@ -13,16 +13,16 @@ from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, ClassVar, Final
 
-from cluster.documents.edition_rules import (
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
+from cluster.documents.portable.iso_8601 import datetime_from
+from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
+from cluster.documents.stored_formats.rules import (
     ENUM_VALUES,
     EXACT_ASSIGNMENT,
     EXTENDED_FIELD_TYPES,
     FIRST_FORMAT,
     SUB_MILLISECOND_TIMES,
 )
-from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
-from cluster.documents.portable.iso_8601 import datetime_from
-from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
 from cluster.errors import InvalidName
 from cluster.ids import AGENT_BYTES_MAX, Principal
 

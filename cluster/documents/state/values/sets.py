@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, MutableSet, Sized
 from collections.abc import Set as AbstractSet
 from typing import Any, Generic, TypeVar
 
-from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, FULL_METERING
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_affordable, paced
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
@@ -19,6 +18,7 @@ from cluster.documents.state.node import check_depth, stored, stored_plain
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.dicts import Keyed
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
+from cluster.documents.stored_formats.rules import EXTENDED_FIELD_TYPES, FULL_METERING
 
 S = TypeVar("S")
 T = TypeVar("T")

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.documents.edition_rules import STATE_OPERATORS
 from cluster.documents.meter import METER
 from cluster.documents.state.journal import REPLACE
 from cluster.documents.state.locations import log
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import Schema, StateType, expected, of_another_document
 from cluster.documents.state.values.scalars import INT_MAX, INT_MIN, IntType
+from cluster.documents.stored_formats.rules import STATE_OPERATORS
 
 ADDED_MAX = 2**31 - 1
 """The largest amount that one message may add to a Tally."""

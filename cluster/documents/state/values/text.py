@@ -20,7 +20,6 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.documents.edition_rules import COPY_STEPS, FULL_METERING, STATE_OPERATORS
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, charge_since
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.iterables import affordable_list
@@ -29,6 +28,7 @@ from cluster.documents.state.locations import log
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import Schema, StateType, check_encodable, expected, of_another_document
 from cluster.documents.state.values.splices import Splice, edit_of, rebase
+from cluster.documents.stored_formats.rules import COPY_STEPS, FULL_METERING, STATE_OPERATORS
 
 CHUNK_MAX = 8192
 CHUNK_SIZE = 4096

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.edition_rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 from cluster.documents.meter import METER, paced, uncounted
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.schema_definitions import Definitions
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
 from cluster.documents.state.values.scalars import DecimalType
+from cluster.documents.stored_formats.rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode

@@ -5,8 +5,8 @@ from textwrap import indent
 import msgspec
 import pytest
 
-from cluster.documents.edition_rules import FLOW_VARIABLES, FLOWS, HELD_ANSWERS
 from cluster.documents.runtime import ANSWER_CHANNEL, UPGRADE_CHANNEL, Code, Invocation
+from cluster.documents.stored_formats.rules import FLOW_VARIABLES, FLOWS, HELD_ANSWERS
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import Stage, loaded

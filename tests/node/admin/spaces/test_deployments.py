@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.edition_rules import CHUNKED_BUNDLES, POLICY_RESOLUTION
+from cluster.documents.stored_formats.rules import CHUNKED_BUNDLES, POLICY_RESOLUTION
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE

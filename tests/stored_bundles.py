@@ -1,0 +1,8 @@
+"""Builds bundles as earlier releases stored them, for the tests of replay and of upgrades."""
+
+from dataclasses import replace
+
+
+def stored(bundle, format, *, pinned=True):
+    """The same files in a given format. Without a pin, they have the rules of format 5 at most."""
+    return replace(bundle, format=format, marker=f"0.{format}".encode() if pinned else None)
