@@ -53,7 +53,7 @@ from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
 PEERS = [release.version for release in peer_releases()]
-ANSWERS_OF = {"0.6.0": 5, "0.7.0": 6, "0.8.0": 7}
+ANSWERS_OF = {"0.8.0": 7}
 """The `NodeCall.answers` that the nodes of each release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
@@ -85,7 +85,7 @@ def test_there_are_samples_of_a_release() -> None:
     assert "0.1.0" in RELEASES
 
 
-def test_a_node_talks_to_two_previous_releases_and_reads_the_data_of_all() -> None:
+def test_a_node_talks_to_the_previous_release_and_reads_the_data_of_all() -> None:
     assert PEER.read_from == samples_of(PEERS[0])["versions"][PEER.name]
     assert {family.read_from for family in FAMILIES if family not in (PEER, GOSSIP)} == {1}
 
