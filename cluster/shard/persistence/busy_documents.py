@@ -58,6 +58,8 @@ def end_run(cache: DocumentCache, busy: BusyState) -> None:
         cache.unsaved[name] = live
     for who, source in busy.withdrawn:
         _drop_verdict(live, who, source)
+    if cache.listener is not None:
+        cache.listener.note_return()
 
 
 def withdraw_verdict(cache: DocumentCache, name: Name, who: Principal, source: str) -> None:
