@@ -53,7 +53,7 @@ class Problem(NamedTuple):
     """A deployment finding for a declaration that appears to restrict access to data but does not.
 
     where: the class and the name of its member.
-    refuses: whether strict code is rejected (see `Bundle.is_strict`). It is False if the declaration may well be intentional,
+    refuses: whether strict code is rejected (see `Stamp.is_strict`). It is False if the declaration may well be intentional,
     in which case this is only a warning.
     """
 

@@ -1,6 +1,6 @@
 """Tracks mutable objects that several flows share, such as a list that a flow passes to a child and reads after the await.
 
-Each flow stores its own variables, so each has its own copy after an await. In strict code (`Bundle.is_strict`), this never
+Each flow stores its own variables, so each has its own copy after an await. In strict code (`Stamp.is_strict`), this never
 loses a change:
 
 - If only one child flow references the object and its contents, the object is *lent*. The child owns it until it finishes, and
