@@ -17,6 +17,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal
 from tests.counting import count_lines
+from tests.stored_bundles import stored
 
 
 def loaded(
@@ -27,13 +28,14 @@ def loaded(
     entry: str = "",
     format: int | None = bundle.FORMAT,
 ) -> DocumentProgram:
-    """The program of a source that pins its edition unless that is None, as a node loads it."""
-    return BundleLoader(settings).load(bundle.from_source(source, name=name, entry=entry).pinned(format).encode())
+    """The program of a source, as a node loads it. The format None stands for stored code of format 6 without the marker."""
+    files = bundle.from_source(source, name=name, entry=entry)
+    return BundleLoader(settings).load(stored(files, format or 6, pinned=format is not None).encode())
 
 
 def deployed(source: str, entry: str = "") -> DocumentProgram:
     """Like `loaded`, with the checks that only a new deployment must pass."""
-    files = bundle.from_source(source, name="document", entry=entry).pinned(bundle.FORMAT)
+    files = bundle.from_source(source, name="document", entry=entry)
     return choose(files, lambda each: BundleLoader().load(each.encode())).program
 
 

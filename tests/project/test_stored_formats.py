@@ -1,22 +1,21 @@
-"""Tests that the code asks for the rules of editions by name, and that the format reference lists them."""
+"""Tests that the code asks for the rules of stored formats by name, and that the format reference lists them."""
 
 import ast
 import re
 from pathlib import Path
 
 import pytest
-from cluster.documents.deploy.edition_changes import CHANGES
 
-from cluster.documents.deploy.old_pins import EDITIONS
-from cluster.documents.stored_formats import rules as edition_rules
-from docs.generators import editions
+from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.stored_formats import rules
+from docs.generators import format_rules
 
 PACKAGE = Path(__file__).parents[2] / "cluster"
-RULES = {name: value for name, value in vars(edition_rules).items() if name.isupper()}
-VERSION = re.compile(r"(semantics|\bformat|bundle_format|\bedition|\bpin|\.since|key_since|format_of\(.*\))( or 0)?$")
+RULES = {name: value for name, value in vars(rules).items() if name.isupper()}
+VERSION = re.compile(r"(semantics|\bformat|bundle_format|\.since|key_since|format_of\(.*\))( or 0)?$")
 VERSION_CONSTANT = re.compile(r"\w*(_SINCE|SINCE_FORMAT)|(key_)?since")
 TAKES_RULE = {"charge_since", "check_newer", "Reserved"}
-WORTH_PARSING = re.compile(r"(?i)(semantics|format|edition|pin|since|newer|reserved).*[<>=({[,]\s*[1-9]\b|\b[1-9] [<>=!]")
+WORTH_PARSING = re.compile(r"(?i)(semantics|format|since|newer|reserved).*[<>=({[,]\s*[1-9]\b|\b[1-9] [<>=!]")
 
 
 @pytest.fixture(scope="module")
@@ -49,22 +48,18 @@ def find_bare_formats(source):
 
 
 def test_the_format_reference_is_up_to_date():
-    assert editions.page() == editions.PAGE.read_text(), "run `make pages`"
+    assert format_rules.page() == format_rules.PAGE.read_text(), "run `make pages`"
 
 
-def test_every_rule_has_one_row_with_a_description_and_an_edition():
-    assert [(rule.name, rule.first_format) for rule in editions.read_rules()] == list(RULES.items())
-    assert set(RULES.values()) == set(EDITIONS)
+def test_every_rule_has_one_row_with_a_description_and_a_format():
+    assert [(rule.name, rule.first_format) for rule in format_rules.read_rules()] == list(RULES.items())
+    assert set(RULES.values()) == set(range(1, FORMAT + 1))
+    assert list(RULES.values()) == sorted(RULES.values())
 
 
 def test_every_rule_is_used(sources):
-    imports = re.findall(r"edition_rules import (\([^)]*|.*)", "\n".join(sources.values()))
+    imports = re.findall(r"stored_formats\.rules import (\([^)]*|.*)", "\n".join(sources.values()))
     assert set(re.findall(r"\w+", " ".join(imports))) == set(RULES)
-
-
-def test_every_edition_change_names_a_rule(sources):
-    named = re.findall(r"(?:EditionChange|_feature)\(\s*([A-Z_]+),", sources["documents/deploy/edition_changes.py"])
-    assert sorted(RULES[name] for name in named) == sorted(change.since for change in CHANGES)
 
 
 @pytest.mark.slow
@@ -80,7 +75,7 @@ def test_no_code_uses_a_bare_number_for_a_format(sources):
         "{} < self._semantics",
         "bundle.format in ({},)",
         "format_of(bundle) == {}",
-        "(edition or 0) >= {}",
+        "(semantics or 0) >= {}",
         "charge_since({}, 1)",
         "SCOPE_SINCE: Final = {}",
     ],

@@ -7,12 +7,11 @@ import inspect
 import re
 import textwrap
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.documents.deploy.old_pins import EDITIONS
-from cluster.documents.stored_formats import rules as edition_rules
+from cluster.documents.stored_formats import rules
 
 PAGE: Final = Path(__file__).parents[1] / "internals" / "formats.md"
 HEADING: Final = "### Changes in each bundle format"
@@ -32,7 +31,7 @@ class Rule(NamedTuple):
 
 def read_rules() -> Iterator[Rule]:
     """Yield the constants of the table that have a docstring."""
-    for statements in pairwise(ast.parse(inspect.getsource(edition_rules)).body):
+    for statements in pairwise(ast.parse(inspect.getsource(rules)).body):
         match statements:
             case ast.AnnAssign(ast.Name(name), value=ast.Constant(int(first_format))), ast.Expr(ast.Constant(str(text))):
                 yield Rule(name, first_format, " ".join(text.split()))
@@ -46,11 +45,10 @@ def _format_rule(rule: Rule) -> str:
 
 def page() -> str:
     """Return the page. Its other sections are written by hand, and stay as they are."""
-    rules = list(read_rules())
     blocks = [HEADING, INTRODUCTION]
-    for format, edition in EDITIONS.items():
-        blocks.append(f"Format {format} (release {edition}.0):")
-        blocks.append("\n".join(_format_rule(rule) for rule in rules if rule.first_format == format))
+    for format, added in groupby(read_rules(), lambda rule: rule.first_format):
+        blocks.append(f"Format {format} (release 0.{format}.0):")
+        blocks.append("\n".join(map(_format_rule, added))
 
     before, rest = PAGE.read_text().split(HEADING)
     return before + "\n\n".join(blocks) + rest[rest.index("\n\n#") :]
