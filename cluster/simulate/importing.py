@@ -35,7 +35,7 @@ from cluster.documents.deploy.bundle import (
     origins,
 )
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import Choice, Loaded, choose
+from cluster.documents.deploy.new_code import Loaded, deployable, warnings_about
 from cluster.documents.deploy.project import PYPROJECT, is_project, read_description, split_class
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
@@ -76,29 +76,32 @@ def load(path: Path | str) -> type[Document]:
     return program.declaration.cls
 
 
-def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[Choice[Loaded]]:
-    """Load each document class in the files as for a new space, or only the one that their entry selects.
+def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tuple[Bundle, Loaded]]:
+    """Load each document class in the files as new code, or only the one that their entry selects.
 
     Raises InvalidBundle or TooLarge.
     """
 
-    def choose_for(entry: str) -> Choice[Loaded]:
-        return choose(replace(files, entry=entry), program_of)
+    def load_entry(entry: str) -> tuple[Bundle, Loaded]:
+        bundle = replace(files, entry=entry)
+        return bundle, deployable(program_of(bundle))
 
     try:
-        first = choose_for(files.entry)
+        first = load_entry(files.entry)
     except InvalidBundle as error:
         classes = error.details.get("classes", "").split()
         if not classes:
             raise
-        first = choose_for(f"{files.entry}:{classes[0]}")
-    declaration = first.program.declaration
+        first = load_entry(f"{files.entry}:{classes[0]}")
+    _, program = first
+    declaration = program.declaration
     others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
-    return [first, *(choose_for(f"{inside(cls)}:{cls.__name__}") for cls in others)]
+    return [first, *(load_entry(f"{inside(cls)}:{cls.__name__}") for cls in others)]
 
 
 def _load_program(file: Path, entry: str) -> DocumentProgram:
-    return choose(local_bundle(file, entry=entry), local_loader(file.parent)).program
+    load = local_loader(file.parent)
+    return deployable(load(local_bundle(file, entry=entry)))
 
 
 def local_loader(root: Path, settings: Settings | None = None) -> Callable[[Bundle], DocumentProgram]:
@@ -121,12 +124,11 @@ def source_file(cls: type) -> Path | None:
     return next((file for file in (Path(name), Path(origin)) if file.is_file()), None)
 
 
-def warn(choice: Choice[DocumentProgram], *others: str) -> None:
-    """Issue the warnings about a choice of edition, and others. They never fail a test, even where warnings are errors."""
-    program = choice.program
+def warn(program: DocumentProgram) -> None:
+    """Issue the warnings about a program. They never fail a test, even where warnings are errors."""
     path, line = program.place_of("")
     file = next((name for name, each in program.files.items() if each == path), path)
-    for message in (*choice.warnings(), *others):
+    for message in warnings_about(program):
         try:
             warnings.warn_explicit(message, EditionWarning, file, line, registry=_WARNED)
         except EditionWarning:

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Code, Invocation, Outcome, Settings
 from cluster.ids import DocumentId, Principal
@@ -36,7 +36,7 @@ def loaded(
 def deployed(source: str, entry: str = "") -> DocumentProgram:
     """Like `loaded`, with the checks that only a new deployment must pass."""
     files = bundle.from_source(source, name="document", entry=entry)
-    return choose(files, lambda each: BundleLoader().load(each.encode())).program
+    return deployable(BundleLoader().load(files.encode()))
 
 
 def loaded_from(path: Path, settings: Settings | None = None) -> DocumentProgram:

@@ -10,9 +10,9 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.output import command, if_json, out, say
-from cluster.cli.space.deploy_edition import load
+from cluster.cli.space.code import load
 from cluster.documents.deploy.bundle import MANIFEST, check_file_names, document_path, from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.deploy.project import PACKAGE_JSON, source_in_typescript
 from cluster.documents.typescript.building import build_command as typescript_command
 from cluster.foundation.command_errors import WrongUsage
@@ -88,7 +88,7 @@ def _manifest(folder: Path) -> Path:
 
 def _schema(manifest: Path) -> dict[str, Any]:
     """Load the document's schema. Raises InvalidBundle with all findings."""
-    return choose(from_path(manifest), load).program.schema()
+    return deployable(load(from_path(manifest))).schema()
 
 
 def _print_summary(manifest: Path, more: dict[str, Any]) -> None:

@@ -252,7 +252,7 @@ def _load_workers(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
 
 def _declared_spaces(project: Path) -> tuple[str, ...]:
     """Return the spaces to which `moot deploy` may have deployed a project. Raises ClusterError or OSError."""
-    from cluster.cli.space.deploy_edition import load as load_document
+    from cluster.cli.space.code import load as load_document
     from cluster.simulate import project as described
 
     for path in space_paths(project):

@@ -5,8 +5,7 @@ aggregate.py       `moot space aggregate`, `find`
 feed.py            `moot space feed`
 deploy.py          `moot space deploy`, `rollback`, `retry`
 check.py           `moot space deploy --check`
-editions.py        `moot space check`
-deploy_edition.py  agrees with a cluster on the edition of a deployment
+code.py            loads code on this machine, and fetches the code of a space
 restore_code.py    `moot space restore-code`
 restore_fields.py  `moot space restore-fields`
 explain.py         `moot space explain`

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, if_json, say
+from cluster.cli.space.code import load
 from cluster.cli.space.deploy import CodePath, read_bundle
-from cluster.cli.space.deploy_edition import load
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN
 from cluster.errors import InvalidBundle
 from cluster.tools.admin.restore_code import restore_bundles
@@ -29,7 +29,7 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
 
     bundles = [read_bundle(file)]
     with suppress(InvalidBundle):  # this release may reject code that an earlier one accepted
-        bundles += [each.bundle for each in each_class(bundles[0], load)]
+        bundles += [bundle for bundle, _ in each_class(bundles[0], load)]
     bundles.append(bundles[0].as_example())
     candidates = (
         replace(bundle, format=format, marker=marker).encode()

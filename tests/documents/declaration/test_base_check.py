@@ -10,7 +10,7 @@ from cluster.ai.chat_document import ChatDocument
 from cluster.client import Blob, Refusal, connect
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable, warnings_about
 from cluster.documents.typescript.building import build
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.yjs.ydocument import YDocument
@@ -74,7 +74,7 @@ def policies_of(base):
 )
 def test_a_base_must_not_override_a_restriction(member):
     with pytest.raises(InvalidBundle, match=r"note\.py:\d+.*Document\.\w+ overrides Page\."):
-        choose(mixed(member), load)
+        deployable(load(mixed(member)))
     assert load(mixed(member)).declaration.exposures, "deployed code keeps loading"
 
 
@@ -82,7 +82,7 @@ def test_a_base_must_not_override_a_restriction(member):
 def test_super_must_not_reach_the_default_in_place_of_the_authors_policy():
     own = POLICY.format("may_read", "super().may_read(who)")
     with pytest.raises(InvalidBundle, match="list Page before YDocument"):
-        choose(mixed(POLICY.format("may_read", "False"), own=own), load)
+        deployable(load(mixed(POLICY.format("may_read", "False"), own=own)))
 
 
 @pytest.mark.slow
@@ -90,18 +90,18 @@ def test_super_must_not_reach_the_default_in_place_of_the_authors_policy():
     ("bases", "own"), [("Page, YDocument", "pass"), ("YDocument, Page", POLICY.format("may_read", "False"))]
 )
 def test_an_authors_policy_that_takes_precedence_is_accepted(bases, own):
-    assert choose(mixed(POLICY.format("may_read", "False"), bases, own, pin=6), load).warnings() == []
+    assert warnings_about(deployable(load(mixed(POLICY.format("may_read", "False"), bases, own, pin=6)))) == []
 
 
 @pytest.mark.slow
 def test_only_edition_0_6_rejects_a_harmless_collision_and_the_open_default():
     hook = "def edited(self, ctx: Command) -> None: ..."
     for pin in (None, 5):
-        (warning,) = choose(mixed(hook, pin=pin), load).warnings()
+        (warning,) = warnings_about(deployable(load(mixed(hook, pin=pin))))
         assert "YDocument.edited overrides Page.edited" in warning
     for member, reason in ((hook, "overrides Page.edited"), ("pass", "does not override may_read")):
         with pytest.raises(InvalidBundle, match=reason):
-            choose(mixed(member, pin=6), load)
+            deployable(load(mixed(member, pin=6)))
 
 
 @pytest.fixture(scope="module")
@@ -155,7 +155,7 @@ def test_a_policy_that_0_5_0_dropped_is_reported_and_no_longer_builds(packages, 
 )
 def test_correct_options_are_accepted_and_not_reported(packages, code):
     for folder in packages:
-        assert choose(built(folder, HEAD + code), load).warnings() == []
+        assert warnings_about(deployable(load(built(folder, HEAD + code)))) == []
 
 
 @needs_node

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable, warnings_about
 from cluster.errors import HandlerFailed, InvalidBundle
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import DOCUMENTS, build, needs_node, project, with_packages
@@ -130,10 +130,10 @@ def test_other_unknown_options_of_declarations_follow_the_edition(installed: Pat
     assert build(folder) == ""
     files, finding = from_path(folder), "typo.ts:6: manifest: view has no option `allow`"
     for pin in (None, 4):
-        (warning,) = choose(files.pinned(pin), local_loader(folder)).warnings()
+        (warning,) = warnings_about(deployable(local_loader(folder)(files.pinned(pin))))
         assert warning.startswith(finding)
     with pytest.raises(InvalidBundle, match=finding):
-        choose(files.pinned(5), local_loader(folder))
+        deployable(local_loader(folder)(files.pinned(5)))
 
 
 MEASURES = """

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.errors import InvalidBundle
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import needs_node, project, with_packages
@@ -50,7 +50,7 @@ def test_the_best_match_comes_first_from_edition_0_8(folder):
     note.beside(cls, key="b", text="tea tea")
     assert [row["document"] for row in note.find("Notes.best", {"text": "tea"}).rows] == ["b", "a"]
     with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-        choose(from_path(folder).pinned(7), local_loader(folder))
+        deployable(local_loader(folder)(from_path(folder).pinned(7)))
 
 
 @pytest.mark.extended

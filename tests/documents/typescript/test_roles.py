@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, Unavailable
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import needs_node, project, with_packages
@@ -91,7 +91,7 @@ def test_only_the_messages_that_read_a_verdict_fail_without_it(classes):
 def test_an_earlier_edition_rejects_both_sides(installed, classes):
     for name in ("orgs", "tickets"):
         with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-            choose(from_path(installed / name).pinned(7), local_loader(installed / name))
+            deployable(local_loader(installed / name)(from_path(installed / name).pinned(7)))
 
 
 HEAD = """import * as m from "moot-client/document";

@@ -8,7 +8,7 @@ import pytest
 
 from chaos.documents import helpdesk
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle, PermissionDenied
 from cluster.ids import DocumentId, Principal
@@ -45,7 +45,7 @@ export const join = club.message({ run: (doc, ctx) => void doc.members.put({ who
 def test_a_write_outdates_only_the_callers_whose_row_it_changes(tmp_path):
     folder = project(with_packages(tmp_path), "club", CLUB)
     load(folder)  # builds it
-    club = choose(from_path(folder), local_loader(folder)).program.new(DocumentId("clubs", "one"))
+    club = deployable(local_loader(folder)(from_path(folder))).new(DocumentId("clubs", "one"))
     ann, bob = Principal("ann", "acme"), Principal("bob", "acme")
     assert club.run(Invocation("", b"{}", ann, 0, bytes(32), 1)).code is Code.OK
     club.swap_outdated({})
@@ -72,7 +72,7 @@ def test_a_policy_in_either_language_decides(tmp_path):
         with pytest.raises(PermissionDenied):
             desk.find(index, {"team": "acme"}, by=stranger)
     with pytest.raises(InvalidBundle, match=r"pin to edition 0\.7"):
-        choose(from_path(folder).pinned(6), local_loader(folder))
+        deployable(local_loader(folder)(from_path(folder).pinned(6)))
 
 
 BOARD = """import * as m from "moot-client/document";
@@ -104,4 +104,4 @@ def test_every_measure_accepts_a_scope(tmp_path):
             desk.aggregate(f"Lines.{name}", {"team": "acme"}, by="ann@acme")
     assert desk.aggregate("Lines").value == {}
     with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-        choose(from_path(folder).pinned(7), local_loader(folder))
+        deployable(local_loader(folder)(from_path(folder).pinned(7)))

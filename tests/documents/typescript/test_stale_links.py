@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable, warnings_about
 from cluster.errors import HandlerFailed, InvalidBundle
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import build, needs_node, project, with_packages
@@ -50,12 +50,12 @@ def test_handlers_read_the_last_value_and_decisions_cannot(installed):
     room.advance(timedelta(seconds=10))
     assert user.greet() == "ann@acme"
     with pytest.raises(InvalidBundle, match=r"room.ts:4: .*needs a pin to edition 0.7"):
-        choose(from_path(folder).pinned(6), local_loader(folder))
+        deployable(local_loader(folder)(from_path(folder).pinned(6)))
 
 
 def test_a_warning_names_the_option_and_the_pin(installed):
     folder = project(installed, "earlier", ROOM.replace(", staleOk: true", ""))
     assert build(folder) == ""
-    (warning,) = choose(from_path(folder), local_loader(folder)).warnings()
+    (warning,) = warnings_about(deployable(local_loader(folder)(from_path(folder))))
     assert warning.startswith("earlier.ts:4: ")
     assert 'add `staleOk: true` to it, and add `"edition": "0.7"`' in warning

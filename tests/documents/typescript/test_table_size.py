@@ -5,16 +5,11 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from cluster.documents.deploy.edition_changes import CHANGES
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import choose
-from cluster.simulate.importing import load, local_loader
-from tests.documents.typescript.project import build, needs_node, project, with_packages
+from tests.documents.typescript.project import needs_node, project, with_packages
 
 pytestmark = [needs_node, pytest.mark.slow]
 
@@ -69,22 +64,3 @@ def test_size_follows_every_change_without_reading_the_rows(tmp_path: Path) -> N
     environment = os.environ | {"MOOT": str(Path(sys.executable).with_name("moot"))}
     done = subprocess.run(["node", "script.mjs"], cwd=folder, env=environment, capture_output=True, text=True, timeout=200)
     assert (done.returncode, done.stdout) == (0, "done\n"), done.stderr
-
-
-def test_the_library_builds_for_the_first_edition_only_if_that_is_pinned(tmp_path: Path) -> None:
-    numbered = DOCUMENT.replace("steps: list(list(str)), text: str", "number: int, text: str, steps: list(list(str))")
-    folder = project(with_packages(tmp_path), "shelf", numbered)
-    (tmp_path / "package.json").write_text('{"moot": {"edition": "0.3"}}')
-    shelf = load(folder).simulate()
-    ann = shelf.visitor("ann@acme")
-    assert ann.apply(steps=[["put", "a"], ["size"]], text="", number=1) == [1]
-    assert (ann.view()["count"], shelf._program.semantics) == (1, 3)
-    assert ["2^53" in change.what for change in CHANGES if change.affected_lines(shelf._program)] == [True]
-
-    (tmp_path / "package.json").unlink()
-    (folder / "shelf.ts").write_text(numbered.replace("number: int, ", ""))
-    build(folder)
-    choice = choose(from_path(folder), local_loader(folder), replace(from_path(folder), format=3))
-    assert choice.bundle.format == 4, "nodes of edition 0.3 cannot count rows"
-    assert '"edition": "0.4"' in choice.warnings()[0]
-    assert "does not have a feature" in choice.warnings()[0]

@@ -12,7 +12,7 @@ import pytest
 from cluster.documents.declaration.scopes import may_have_scope
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.views.indexes import Scope
 from cluster.errors import InvalidBundle, PermissionDenied
 from cluster.foundation.session.operations import Kind, Operation
@@ -86,7 +86,7 @@ def deployed(tmp_path):
     def check(source):
         (file := tmp_path / "desk.py").write_text(source)
         files = bundle.from_path(file, entry="desk:Ticket")
-        return choose(files, lambda each: BundleLoader().load(each.encode())).program.declaration
+        return deployable(BundleLoader().load(files.encode())).declaration
 
     return check
 

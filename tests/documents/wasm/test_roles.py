@@ -8,7 +8,7 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import choose
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.runtime import Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId
@@ -28,7 +28,7 @@ MANIFEST = {
 
 def load(**changes):
     files = (("document.json", json.dumps(MANIFEST | changes).encode()), ("ticket.wasm", compiled(ECHO)))
-    return choose(Bundle("document", files).pinned(8), lambda each: BundleLoader().load(each.encode())).program
+    return deployable(BundleLoader().load(Bundle("document", files).pinned(8).encode()))
 
 
 def test_a_view_receives_the_verdict_or_fails():
