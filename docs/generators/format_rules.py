@@ -48,7 +48,7 @@ def page() -> str:
     blocks = [HEADING, INTRODUCTION]
     for format, added in groupby(read_rules(), lambda rule: rule.first_format):
         blocks.append(f"Format {format} (release 0.{format}.0):")
-        blocks.append("\n".join(map(_format_rule, added))
+        blocks.append("\n".join(map(_format_rule, added)))
 
     before, rest = PAGE.read_text().split(HEADING)
     return before + "\n\n".join(blocks) + rest[rest.index("\n\n#") :]
