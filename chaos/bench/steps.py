@@ -12,7 +12,6 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -127,18 +126,15 @@ HANDLER: Final = """
 """
 
 
-def bench_steps(
-    tell: Callable[[str], None], *, steps: int = BUDGET, only: str = "", format: int = bundle.FORMAT
-) -> dict[str, Any]:
+def bench_steps(tell: Callable[[str], None], *, steps: int = BUDGET, only: str = "") -> dict[str, Any]:
     """Return the seconds that each operation takes to exhaust the default budget, slowest first.
 
     steps: the budget to run. The time is scaled to the default budget.
     only: a substring that selects operations.
-    format: the bundle format to pin, which determines the step costs.
     """
     chosen = [operation for operation in OPERATIONS if only in operation]
     source = SOURCE + "".join(HANDLER.format(place=place, operation=each) for place, each in enumerate(chosen))
-    code = replace(bundle.from_source(source, name="spender"), format=format).encode()
+    code = bundle.from_source(source, name="spender").encode()
     instance = BundleLoader().load(code).new(DocumentId("bench", "steps"))
     sender, limits = Principal("ann", "bench"), Limits(steps_max=steps)
     instance.run(Invocation("", b"{}", sender, 0, bytes(32), 1))

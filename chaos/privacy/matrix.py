@@ -38,14 +38,11 @@ from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
 from cluster.documents.api.document import Document
-from cluster.documents.deploy.old_pins import NEWEST
 from cluster.errors import InvalidBundle
 from cluster.simulate import load
 from cluster.simulate.noninterference import difference
 from cluster.simulate.recording import Recording
 
-PIN: Final = f'# moot: edition = "{NEWEST}"\n'
-"""Without a pin, the checks for likely mistakes only warn."""
 TRIES_MAX: Final = 20
 """The maximum number of classes to try for a pair of action and circumstance that is still uncovered."""
 Cell = revocation.Cell | roles.Cell
@@ -227,7 +224,7 @@ def _loader(shape: Shape) -> Iterator[Callable[..., type[Document]]]:
             source = source_of(shape, upgraded=upgraded)
             # Make the source unique. The loader caches classes by source, and a cached one may have lost its file or been
             # loaded under another mutant.
-            file.write_text(f"{varied(source, variant) if variant else source}# {Path(folder).name}\n{PIN}", encoding="utf-8")
+            file.write_text(f"{varied(source, variant) if variant else source}# {Path(folder).name}\n", encoding="utf-8")
             return load(f"{file}:Subject")
 
         yield loaded

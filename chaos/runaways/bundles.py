@@ -33,7 +33,6 @@ class Python:
     before: str = ""
     after: str = ""
     upgrade: str = ""
-    pin: int | None = None
 
 
 @dataclass(frozen=True)
@@ -43,7 +42,6 @@ class JavaScript:
     manifest: dict[str, Any] = field(default_factory=dict)
     functions: dict[str, str] = field(default_factory=dict)
     upgrade: dict[str, Any] = field(default_factory=dict)
-    pin: int | None = None
 
 
 class Unsupported(NamedTuple):

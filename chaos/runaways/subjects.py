@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.runaways.bundles import JavaScript, Python, Subject, Unsupported
-from cluster.documents.stored_formats.rules import IDENTITY_CLAIMS
 
 _CONDITIONS: Final = Unsupported("policies are conditions, which cannot loop")
 _COUNT: Final = {"args": {"count": "int"}}
@@ -73,9 +72,8 @@ IDENTIFY: Final = Subject(
             burn()
         """,
         before="from moot import Identity",
-        pin=IDENTITY_CLAIMS,
     ),
-    JavaScript({"identify": {}}, {"identify": _BURN}, pin=IDENTITY_CLAIMS),
+    JavaScript({"identify": {}}, {"identify": _BURN}),
 )
 
 TURNING: Final = Subject(

@@ -21,7 +21,6 @@ from chaos.privacy.revocation.circumstances import CONDITIONS, RESIDENCES, pad
 from chaos.privacy.revocation.guards import GUARDS
 from chaos.privacy.revocation.probes import PROBES, Attempt
 from chaos.privacy.revocation.world import DISMISSED, OWNER, SUCCESSOR, World, secret_of
-from cluster.documents.deploy.old_pins import NEWEST
 from cluster.simulate import Simulation, load
 
 DELAY: Final = timedelta(seconds=2)
@@ -114,5 +113,5 @@ def loaded(source: str) -> Iterator[ModuleType]:
     with tempfile.TemporaryDirectory(prefix="moot-privacy-") as directory:
         file = Path(directory, "subject.py")
         # The loader caches classes by source, and a cached one may have been loaded under another mutant.
-        file.write_text(f'{source}# {Path(directory).name}\n# moot: edition = "{NEWEST}"\n', encoding="utf-8")
+        file.write_text(f"{source}# {Path(directory).name}\n", encoding="utf-8")
         yield sys.modules[load(f"{file}:Subject").__module__]

@@ -1,6 +1,5 @@
 """A club that users join with their claims, and whose matches only the club can create."""
 
-# moot: edition = "0.7"
 from moot import Command, Document, Identity, OrderedSet, Principal, Refused, anyone, field, on, read
 
 

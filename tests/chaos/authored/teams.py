@@ -1,6 +1,5 @@
 """A task that admits only its team's staff, and links to its parent task."""
 
-# moot: edition = "0.7"
 from moot import Command, Document, Principal, anyone, field, link, on, read
 
 
