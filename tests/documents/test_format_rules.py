@@ -23,6 +23,7 @@ from cluster.documents.stored_formats import rules
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import Stage, loaded
 from tests.documents.rule_cases import error_of
+from tests.stored_bundles import stored
 
 IMPORTS = """from dataclasses import dataclass
 from datetime import timedelta
@@ -199,7 +200,6 @@ NEWLY_ACCEPTED = [
     ),
     (rules.PUBLIC_LISTINGS, source("listing = anyone"), "gate: there are two gates"),
     (rules.POLICY_RESOLUTION, source(gate=POLICY + "gate = read.gate(sees)\n"), "gate: there are two gates"),
-    (rules.SEARCH_INDEXES, aggregate("index(words='text')"), "aggregate: Rows.every: search needs edition 0.6"),
     (rules.IDENTITY_CLAIMS, source(top="from moot import Identity"), "import: moot.Identity is not available to documents"),
 ]
 
@@ -428,16 +428,6 @@ def test_attributes_that_differ_between_pythons_are_withdrawn(format, is_listed,
     assert attributes.is_listed("text", "upper")
 
 
-def test_search_and_counts_follow_the_edition():
-    found = []
-    for format in (rules.ADJACENT_IDEOGRAPHS - 1, rules.ADJACENT_IDEOGRAPHS):
-        rows = loaded(
-            aggregate("index(words='text')").replace(GATE, GATE + "    listing = anyone\n", 1), format=format
-        ).aggregates["Rows"]
-        found.append((rows.indexes["every"].search.needs_pairs, rows.count_gate is None))
-    assert found == [(False, False), (True, True)]
-
-
 @pytest.mark.parametrize(("format", "is_returned"), [(rules.REDACTED_OUTCOMES - 1, True), (rules.REDACTED_OUTCOMES, False)])
 def test_an_increment_does_not_return_a_hidden_sum(format, is_returned):
     program = loaded(source("votes: Tally = field.private(add=anyone)"), format=format)
@@ -606,21 +596,6 @@ def test_work_on_a_large_value_exhausts_a_small_budget(rule, prepare, work):
     assert busy.steps - idle.steps >= 200
 
 
-@pytest.mark.parametrize(
-    ("format", "names"),
-    [(rules.MUTUAL_PRESENCE - 1, {"awareness"}), (rules.MUTUAL_PRESENCE, {"awareness", "here"})],
-    ids=["before", "since"],
-)
-def test_presence_with_a_policy_is_mutual(format, names):
-    top = "from cluster import Presence\nclass YAwareness(Record):\n    n: int = 0\n"
-    fields = {"awareness": "visible(sees)", "here": "visible(sees)", "open": "public()"}
-    stages = {
-        name: Stage(source(f"{POLICY}{name}: Presence[YAwareness] = field.{how}", top), format=format)
-        for name, how in fields.items()
-    }
-    assert {name for name, stage in stages.items() if stage.instance.presence.is_mutual} == names
-
-
 def test_a_decorator_explains_that_it_needs_a_function():
     (problem,) = problems(source("n = read.view(5)"), rules.DECLARATION_CHECKS)
     assert problem.startswith("load: TypeError: @read.view can only decorate a function, ")
@@ -643,12 +618,6 @@ def test_a_decorator_explains_that_it_needs_a_function():
         ),
         (
             rules.IDENTITY_CLAIMS - 1,
-            source(top="from moot import Identity"),
-            "import: moot.Identity is not available to documents; for @on.identify, pin edition 0.7 or later and import it "
-            "from moot",
-        ),
-        (
-            rules.IDENTITY_CLAIMS - 1,
             handler("return timezone"),
             "undefined-name: timezone is not defined; write `from datetime import timezone`",
         ),
@@ -656,11 +625,6 @@ def test_a_decorator_explains_that_it_needs_a_function():
             rules.IDENTITY_CLAIMS,
             handler("return Identity"),
             "undefined-name: Identity is not defined; write `from moot import Identity`",
-        ),
-        (
-            rules.IDENTITY_CLAIMS - 1,
-            source("@on.identify\ndef admit(self, ctx: Command) -> None: ..."),
-            "decorators: an identify handler requires edition 0.7; pin that edition or a later one",
         ),
         (
             rules.EXTENDED_SYNTAX,
@@ -715,9 +679,9 @@ def test_only_the_first_format_identifies_records_in_answers_by_their_fields(for
 
 def test_time_zone_rules_are_read_from_their_first_format_on():
     bundle = Bundle("document", ((RULES_FILE, b"invalid"),))
-    assert not bundle.pinned(rules.LOCAL_TIME - 1).zones().rules
+    assert not stored(bundle, rules.LOCAL_TIME - 1).zones().rules
     with pytest.raises(InvalidBundle, match="time zone rules"):
-        bundle.pinned(rules.LOCAL_TIME).zones()
+        stored(bundle, rules.LOCAL_TIME).zones()
 
 
 def test_assigning_the_sender_is_an_exposure_only_in_older_formats():

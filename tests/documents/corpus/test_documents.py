@@ -7,7 +7,6 @@ import re
 import sys
 import textwrap
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
 from cluster.errors import InvalidBundle, InvalidPayload
 from cluster.ids import DocumentId, Principal
 from cluster.simulate.importing import load
+from tests.stored_bundles import stored
 
 GAME = """
 from functools import wraps
@@ -508,7 +508,7 @@ def test_tests_send_members_of_an_enum_with_values_of_any_type(tmp_path: Path) -
 
 def test_nodes_of_0_1_0_cannot_store_an_enum_with_arbitrary_values() -> None:
     head, _, rest = SIZES.format(last=5, version=1).partition("    def __init__")
-    code = replace(from_source(head + rest[rest.index("class Cups") :]), format=1)
+    code = stored(from_source(head + rest[rest.index("class Cups") :]), 1, pinned=False)
     with pytest.raises(InvalidBundle, match="the values of Size must all be str or all be int"):
         BundleLoader().load(code.encode())
 

@@ -216,9 +216,9 @@ def test_exports_are_distinguished_by_their_recipients() -> None:
     assert uses(POLICY + "@read.export(to=agents)\ndef line(self) -> int:\n    return 0").export_policies == STAFF
 
 
-def with_stale_staff(members, after="", pin=7, option="True"):
+def with_stale_staff(members, after="", option="True"):
     source = SOURCE.replace('"acme")', f'"acme", stale_ok={option})', 1) + indent(members, "    ") + "\n" + after
-    return BundleLoader().load(bundle.from_source(source, entry="document:Ticket").pinned(pin).encode()).link_uses
+    return BundleLoader().load(bundle.from_source(source, entry="document:Ticket").encode()).link_uses
 
 
 def test_no_operation_waits_for_a_link_with_stale_ok_but_exports_report_it() -> None:
@@ -259,12 +259,9 @@ def test_only_an_index_without_readers_may_depend_on_a_link_with_stale_ok() -> N
         with_stale_staff(export, after.format(", of='readers'"))
 
 
-@pytest.mark.parametrize(
-    ("pin", "option", "reason"), [(None, "True", "edition 0.7"), (6, "False", "edition 0.7"), (7, "'no'", "True or False")]
-)
-def test_stale_ok_needs_its_edition_and_a_bool(pin, option, reason) -> None:
-    with pytest.raises(InvalidBundle, match=reason):
-        with_stale_staff(OPEN, pin=pin, option=option)
+def test_stale_ok_needs_a_bool() -> None:
+    with pytest.raises(InvalidBundle, match="True or False"):
+        with_stale_staff(OPEN, option="'no'")
 
 
 def test_a_function_that_a_library_has_generated_without_a_module_is_not_the_authors() -> None:

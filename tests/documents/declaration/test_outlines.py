@@ -3,7 +3,6 @@
 from textwrap import indent
 
 import pytest
-from cluster.documents.deploy.edition_changes import CHANGES
 
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, decode_outline
 from cluster.documents.declaration.scopes import may_have_scope
@@ -31,8 +30,8 @@ OWNED = "mine = measure.index(of='owner', words='team')\n"
 COUNT = "count = measure.count()\n"
 
 
-def program(measures, listing="", format=8):
-    return loaded(SOURCE.format(listing) + indent(measures, "    "), format=format)
+def program(measures, listing=""):
+    return loaded(SOURCE.format(listing) + indent(measures, "    "))
 
 
 def boxes(measures, listing=""):
@@ -50,16 +49,6 @@ def test_only_a_feed_needs_the_audience_of_the_listing():
     unlisted = boxes(COUNT)
     assert [listed.includes(unlisted.outline, feed=feed) for feed in (False, True)] == [True, False]
     assert unlisted.includes(listed.outline, feed=True)
-
-
-@pytest.mark.parametrize(
-    ("measures", "listing", "changes"),
-    [(OWNED, LISTING, 2), (OWNED, "", 1), (OPEN + OWNED, LISTING, 1), (OWNED + COUNT, LISTING, 1), (OPEN, LISTING, 0)],
-)
-def test_edition_0_7_changes_only_searches_and_counts_that_a_listing_revealed(measures, listing, changes):
-    code = program(measures, listing, 6)
-    affecting = [each for each in CHANGES if "Chinese" in each.what or "`listing` admits" in each.what]
-    assert sum(bool(each.affected_lines(code)) for each in affecting) == changes
 
 
 @pytest.mark.parametrize("measure", ["index(scope='team')", "index(allow=Box.sees)", "count(scope='team')"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -17,6 +16,7 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind, Reply
 from tests.documents.conftest import Stage, handler_source, loaded
 from tests.node.core.alarm_cluster import authored
+from tests.stored_bundles import stored
 
 BOARD = """
 from cluster import Command, Document, Principal, Record, Refused, Tally, Text, anyone, field, on, read
@@ -109,7 +109,7 @@ class No(Refused):
 
 @pytest.mark.parametrize("format", [1, 3, 4])
 def test_neither_an_answer_nor_its_retry_has_hidden_state(format: int) -> None:
-    _, client = authored("board", replace(bundle.from_source(BOARD), format=format).encode())
+    _, client = authored("board", stored(bundle.from_source(BOARD), format, pinned=False).encode())
     client.result(Kind.CREATE, "a", space="board")
     client.result(Kind.SEND, "a", "hide", {"secret": "SECRET"}, space="board")
 

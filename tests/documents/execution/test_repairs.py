@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from contextlib import nullcontext
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -17,6 +16,7 @@ from cluster.documents.meter import ITEMS_PER_STEP
 from cluster.documents.runtime import REPAIR_CHANNEL, Code, Invocation, Settings
 from cluster.errors import ClusterError, InvalidPatch, InvalidPayload, InvalidRequest, TooLarge, UnknownChannel
 from cluster.ids import DocumentId, Principal
+from tests.stored_bundles import stored
 
 SOURCE = """
 from cluster import Command, Document, Principal, Record, Table, anyone, field, on, read
@@ -148,7 +148,7 @@ def test_documents_of_format_1_are_repaired_by_its_rules() -> None:
     payload = order({"op": "replace", "path": "/title", "value": "x" * 500})
     steps = OPERATION_STEPS + len(payload) // ITEMS_PER_STEP
     for format in (1, 2):
-        made = replace(bundle.from_source(f"{VALUES}    title: str = field.public('')\n"), format=format)
+        made = stored(bundle.from_source(f"{VALUES}    title: str = field.public('')\n"), format, pinned=False)
         instance = BundleLoader(Settings(steps_max=steps)).load(made.encode()).new(DocumentId("stage", "one"))
         assert passes(instance, "/price", 5) is (format == 2)
         with nullcontext() if format == 1 else pytest.raises(TooLarge):

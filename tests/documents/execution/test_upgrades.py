@@ -18,6 +18,7 @@ from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Instance, Invocatio
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
+from tests.stored_bundles import stored
 
 PLACE = DocumentId("stage", "one")
 ALICE = Principal("alice", "acme")
@@ -92,7 +93,7 @@ def test_defaults_renames_and_removals_need_no_hook() -> None:
 def test_in_flight_items_survive_a_rollback_to_format_1() -> None:
     sending = FIRST.replace("self.name, self.stars = name, stars", "ctx.send(Note.call, 'other', name)")
     sent = filled(program(sending), ("call", {"name": "x"}))
-    before = bundle.Bundle("document", bundle.from_source(NAMES + FIRST).files, format=1).encode()
+    before = stored(bundle.from_source(NAMES + FIRST), 1, pinned=False).encode()
     instance = carried(program(sending), BundleLoader().load(before), sent)
     assert instance.outbox is not None
     assert [item.to for item in instance.outbox.all()] == ["stage/other"]

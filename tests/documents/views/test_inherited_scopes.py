@@ -21,7 +21,7 @@ from cluster.simulate import load
 STORED = json.loads(Path(__file__).with_name("inherited_scopes_0.7.0.json").read_text())
 """Bundles of `desk`, by the argument of `allow=`, as release 0.7.0 encoded them."""
 OWNER, CUSTOMER, STRANGER = "ann@acme", "cleo@acme", "eve@rival"
-SOURCE = """# moot: edition = "0.7"
+SOURCE = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read
 
 class Row(Record):

@@ -173,18 +173,16 @@ def test_repetition_and_brevity_count_in_every_script(query, better, worse):
 
 
 @pytest.mark.parametrize(
-    ("source", "format", "reason"),
+    ("source", "reason"),
     [
-        (RANKED, 7, "needs a pin to edition 0.8"),
-        (RANKED.replace("ranked=True", "ranked=False"), 7, "needs a pin to edition 0.8"),
-        (RANKED.replace("ranked=True", "ranked=1"), 8, "True or False"),
-        (RANKED.replace('words="text", ', ""), 8, "needs `words`"),
+        (RANKED.replace("ranked=True", "ranked=1"), "True or False"),
+        (RANKED.replace('words="text", ', ""), "needs `words`"),
     ],
-    ids=["old edition", "old edition, false", "no bool", "no words"],
+    ids=["no bool", "no words"],
 )
-def test_an_invalid_declaration_is_rejected(source, format, reason):
+def test_an_invalid_declaration_is_rejected(source, reason):
     with pytest.raises(InvalidBundle, match=reason):
-        Stage(source, format=format)
+        Stage(source)
 
 
 def test_only_a_ranked_index_gets_a_new_id():

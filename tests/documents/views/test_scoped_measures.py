@@ -53,7 +53,6 @@ def stored_measures(score):
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ('"0.8"', '"0.7"', "pin to edition 0.8"),
         (", allow=Team.is_agent", "", "needs both"),
         ('scope="team", ', "", "needs both"),
         ('scope="team"', 'scope=""', "name of a field"),

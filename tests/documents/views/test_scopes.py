@@ -47,7 +47,6 @@ def find(ticket, who=ANN, team="acme", **page):
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ('"0.7"', '"0.6"', "pin to edition 0.7"),
         (", allow=Team.is_agent", "", "needs both"),
         ('scope="team", ', "", "needs both"),
         ("scope=", 'of="team", scope=', "cannot have `of`"),

@@ -14,6 +14,7 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.ids import DocumentId
 from tests.documents.wasm.auctions import ANN, PUPPET, compiled
+from tests.stored_bundles import stored
 
 MANIFEST = {
     "document": "Desk",
@@ -44,7 +45,7 @@ LOOK = {"messages": {"look": {"args": {"field": "str", "key": "str"}, "result": 
 def load(format=8, program="", **changes):
     module = ("desk.js", program.encode()) if program else ("desk.wasm", compiled(PUPPET))
     manifest = json.dumps(MANIFEST | {"module": module[0]} | changes).encode()
-    return BundleLoader().load(Bundle("document", (module, ("document.json", manifest))).pinned(format).encode())
+    return BundleLoader().load(stored(Bundle("document", (module, ("document.json", manifest))), format).encode())
 
 
 def created(program):
@@ -62,15 +63,10 @@ def run(document, channel, payload):
 @pytest.mark.parametrize(
     ("format", "changes", "reason"),
     [
-        (3, {"sends": {"purse": {"pay": {}}}}, "sends: this member requires a newer bundle format"),
         (3, {"messages": {"pass": {}}}, "'pass' is a Python keyword"),
         (3, {"messages": {"say": {"args": {"before": "int"}}}}, "cannot be named before"),
-        (3, {"policies": {"is_full": "len(self.rows) > 1"}}, "cannot be part of a condition"),
         (3, {"views": {"pair": {"result": "tuple[list[int], int]"}}}, "views.pair"),
-        (4, {"guests": True}, "guests: this member requires a newer bundle format"),
-        (4, {"messages": {"say": {"args": {"n": "int"}, "safe_integers": ["n"]}}}, "`safe_integers` requires a newer"),
         (4, {"messages": {"say": {"args": {"a": {"type": "int", "default": 0}, "b": "int"}}}}, "messages.say"),
-        (8, ROLES, "roles: sharing a policy between documents needs a pin to edition 0.8"),
     ],
 )
 def test_a_member_needs_the_format_that_introduced_it(format, changes, reason):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -184,18 +183,3 @@ def test_view_arguments_in_a_manifest_are_never_mistaken_for_the_viewer() -> Non
     program = BundleLoader().load(bundle(views={"lines_by": view}))
     assert program.declaration.views[0].parameters[0].name == "author"
     assert chosen_viewers(program) == []
-
-
-def test_code_of_an_older_format_has_nothing_that_older_nodes_would_refuse() -> None:
-    newer = decode(bundle(presence={"here": {"value": "Bid"}}))
-    assert BundleLoader().load(newer.encode()).declaration.presence is not None
-    assert "presence: this member requires a newer bundle format" in refusal(replace(newer, format=2).encode())
-    for condition in ("len(self.bids) > 1", "self.bids[who].cents > 1", "True if self.closed else False"):
-        counting = decode(bundle(**policy(condition)))
-        BundleLoader().load(counting.encode())
-        assert "cannot be part of a condition" in refusal(replace(counting, format=2).encode())
-    for messages, told in (
-        ({"pass": {}}, "'pass' is a Python keyword"),
-        ({"kick": {"args": {"who": "str"}}}, "cannot be named who"),
-    ):
-        assert told in refusal(replace(decode(bundle(messages=messages)), format=2).encode())

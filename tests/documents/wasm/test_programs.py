@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import json
 from collections import Counter
-from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -28,6 +27,7 @@ from cluster.pytest_plugin import Simulate
 from cluster.tools.stubs import python_stub
 from tests.documents.wasm.auctions import ANN, Auction
 from tests.documents.wasm.program_bundles import PROGRAM, bundle
+from tests.stored_bundles import stored
 
 
 class Bank(Auction):
@@ -111,7 +111,7 @@ def test_a_value_that_the_state_cannot_hold_fails_the_command(bank: Bank, field:
 def test_the_size_of_a_table_is_readable_since_format_4(bank: Bank) -> None:
     bank.run("open", cents=5)
     assert look(bank, "#", "accounts") == "1"
-    older = BundleLoader().load(replace(bundle(), format=3).encode())
+    older = BundleLoader().load(stored(bundle(), 3).encode())
     bank.instance = older.load(DocumentId("bank", "one"), bank.instance.dump())
     assert "there is no field '#'" in bank.run("look", field="#", key="accounts").error
 
@@ -125,7 +125,7 @@ def test_a_required_argument_may_follow_an_optional_one_since_format_4() -> None
     bank.program, bank.instance = program, program.load(DocumentId("bank", "one"), bank.instance.dump())
     assert bank.run("look", key="").answer == b'"0"'
     with pytest.raises(InvalidBundle, match="non-default argument"):
-        BundleLoader().load(replace(code, format=3).encode())
+        BundleLoader().load(stored(code, 3).encode())
 
 
 def test_reads_are_charged_by_result_size_and_have_a_limit(bank: Bank) -> None:
@@ -229,10 +229,9 @@ def test_a_view_is_recomputed_when_its_inputs_change(bank: Bank, monkeypatch: py
     assert made({"op": "put", "path": "/accounts/bob@acme", "value": bob | {"cents": 2}}) == 1
 
 
-def test_older_nodes_refuse_programs() -> None:
-    """Those of 0.2.0 know formats until 2, and say so. In an old bundle, a text is what it was there."""
+def test_a_text_is_not_a_program_before_format_3() -> None:
     with pytest.raises(InvalidBundle, match="core module nor a component"):
-        BundleLoader().load(replace(bundle(), format=2).encode())
+        BundleLoader().load(stored(bundle(), 2).encode())
 
 
 def test_an_invalid_declaration_is_reported_with_its_location() -> None:
@@ -281,13 +280,11 @@ def test_an_invalid_aggregate_is_reported_with_its_location(changes: dict[str, A
         BundleLoader().load(bundle(exports={"first": {"result": "Account"}}, aggregates={"All": aggregate}).encode())
 
 
-def test_a_manifest_can_rank_an_index_from_edition_0_8_on() -> None:
+def test_a_manifest_can_rank_an_index() -> None:
     aggregate = {"source": "title", "gate": "anyone", "measures": {"it": {"kind": "index", "words": "text", "ranked": True}}}
     records = {"Account": {"owner": "Principal", "cents": "int"}, "Title": {"text": "str"}}
     ranked = bundle(records=records, exports={"title": {"result": "Title"}}, aggregates={"All": aggregate})
-    assert BundleLoader().load(ranked.pinned(8).encode()).aggregates["All"].indexes["it"].search.is_ranked
-    with pytest.raises(InvalidBundle, match=r"aggregates.All: .*needs a pin to edition 0.8"):
-        BundleLoader().load(ranked.pinned(7).encode())
+    assert BundleLoader().load(ranked.encode()).aggregates["All"].indexes["it"].search.is_ranked
 
 
 WORDY: dict[str, Any] = {

@@ -28,7 +28,7 @@ MANIFEST = {
 
 def load(**changes):
     files = (("document.json", json.dumps(MANIFEST | changes).encode()), ("ticket.wasm", compiled(ECHO)))
-    return deployable(BundleLoader().load(Bundle("document", files).pinned(8).encode()))
+    return deployable(BundleLoader().load(Bundle("document", files).encode()))
 
 
 def test_a_view_receives_the_verdict_or_fails():
