@@ -66,7 +66,7 @@ export class WorkConnection extends NodeClient {
 
   /** Says that an attempt starts, so that it counts as lost if this process dies. Resolves once that is confirmed or impossible. */
   async announce({ document, ask }) {
-    if (!this.link?.confirmsStarts || this.isOver) return;
+    if (!this.link?.isWorking || this.isOver) return;
     this.link.socket.send(encode({ work: { starting: [{ document, ask }] } }));
     await new Promise((resolve) => this.unconfirmed.set(ask, resolve));
   }
@@ -86,10 +86,6 @@ export class WorkConnection extends NodeClient {
   opened(link, told) {
     super.opened(link, told);
     if (link.isOver) return;
-    if (!told.takes_work) {
-      const message = `${link.url} runs a release before 0.5, which has no asks over WebSockets: upgrade it`;
-      return this.end({ reason: "INVALID_REQUEST", message, applied: "no" });
-    }
     if (this.work && !link.isWorking) link.socket.send(encode({ work: { open: this.work } }));
     link.isWorking = true;
     this.sendCalls();
@@ -98,8 +94,7 @@ export class WorkConnection extends NodeClient {
   take(link, data) {
     if (link !== this.link) return;
     super.take(link, data);
-    const { work: { asks = [], confirmed = [], confirms_starts, error } = {}, events = [] } = JSON.parse(data);
-    link.confirmsStarts ||= confirms_starts;
+    const { work: { asks = [], confirmed = [], error } = {}, events = [] } = JSON.parse(data);
     this.confirm(confirmed);
     for (const ask of asks) this.receive(ask);
     if (error?.retryable) setTimeout(() => this.lost(link), REOPEN_MS).unref();
@@ -112,7 +107,6 @@ export class WorkConnection extends NodeClient {
 
   drop(link, code) {
     super.drop(link, code);
-    link.confirmsStarts = false;
     this.confirm();
     for (const call of this.calls?.values() ?? []) if (call.link === link) call.settle({ error: LOST });
   }

@@ -6,7 +6,6 @@ import { createInterface } from "node:readline";
 
 import { connect } from "moot-client";
 import { asks, Final, serve, worker } from "moot-client/worker";
-import { WebSocketServer } from "ws";
 
 const PAYMENTS = "payments@acme";
 const [name, given] = process.argv.slice(2);
@@ -144,15 +143,6 @@ const scenarios = {
     await assert.rejects(asks(clientOf("elsewhere"), space).next(), { reason: "PERMISSION_DENIED" });
     await assert.rejects(asks(clientOf("ann@acme", { actingAs: PAYMENTS }), space).next(), /only delegates may name a user/);
     await assert.rejects(clientOf(PAYMENTS, { ca: undefined }).document(`${space}/a`).read(), /cannot trust .* `ca`/);
-  },
-
-  async olderNode() {
-    const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
-    server.on("connection", (socket) => socket.send('{"opened": {}}'));
-    await once(server, "listening");
-    const client = clientOf(PAYMENTS, { url: `http://127.0.0.1:${server.address().port}` });
-    await assert.rejects(asks(client, "shop").next(), /runs a release before 0.5/);
-    server.close();
   },
 };
 

@@ -87,11 +87,6 @@ async def test_a_worker_of_a_secure_cluster(secure: LiveCluster, project: Path, 
         succeeds(process)
 
 
-def test_an_older_node_is_named(project: Path) -> None:
-    with scenario(project, "olderNode") as process:
-        succeeds(process)
-
-
 def test_a_client_without_a_websocket_names_the_missing_package(tmp_path: Path) -> None:
     write_package(tmp_path / "node_modules" / NAME)
     script = f"""

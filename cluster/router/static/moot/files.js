@@ -75,7 +75,7 @@ async function bring(document, file, onProgress) {
   const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
   const send = async (part) => (await document.client.submit(document, { read: { upload: { id, size, ...part } } })).value;
   const beganMs = performance.now();
-  if ((await send({})).upload !== id) throw new Error("cannot upload a file larger than 256 KiB: the node runs a release before 0.3");
+  await send({});
   onProgress(0, size);
   const prepare = async (number) => {
     const offset = number * PART_BYTES;

@@ -70,15 +70,9 @@ function awaitLogin(client) {
   client.hangUp();
 }
 
-/** Does not call `Client.update`, which pages of release 0.4 lack when they load this module from an upgraded node. */
-function setProfile(client, profile) {
-  client.profile = profile;
-  client.ring(client.listeners);
-}
-
 /** Tells the page who has logged in, and other tabs that ask. Only duplicates of this tab store its refresh token. */
 function share(client) {
-  setProfile(client, kept()?.profile);
+  client.update({ profile: kept()?.profile });
   client.endsLogin = (link, error) => endsLogin(client, link, error);
   const offer = async () => {
     if (kept()?.refresh) await ofProvider(client);
@@ -150,7 +144,7 @@ async function leadAway(client, { authority, scope = "openid profile", callback 
     const name = prompt("Who are you?", "ann@acme")?.trim();
     if (!name) return;
     Written.keep(client);
-    return openAs(name.includes("@") ? name : `${name}@local`); // nodes of 0.2.0 take no other
+    return openAs(name);
   }
   const provider = providers.find((each) => !authority || each.authority === authority);
   if (!provider) throw failure(`login is not configured for ${authority || "this cluster"}: ${ADD_LOGIN}`);
@@ -235,7 +229,7 @@ function reportPassing(client, error) {
 /** Somebody has to log in again. Nothing of the old login stays: the operator may have changed what is to be asked for. */
 function giveUp(client, error) {
   forget();
-  setProfile(client);
+  client.update({ profile: undefined });
   report(client, error);
 }
 
@@ -291,7 +285,6 @@ async function cameBack(login, client) {
 
 /** Throws unless the response in the page's URL, even an error, comes from the provider that was asked (RFC 9207). */
 function checkIssuer({ issuer, sendsIssuer }) {
-  if (!issuer) return; // a client of release 0.3 started this login
   const named = new URLSearchParams(location.search).getAll("iss");
   if (named.length ? named.every((each) => each === issuer) : !sendsIssuer) return;
   const found = named.length ? `the issuer ${named.join(", ")}` : "no issuer";

@@ -593,7 +593,7 @@ export class Session {
     } else if (error.reason === "INVALID_ARGUMENTS" && watch.arguments.size > 1) {
       this.refuse(watch, watch.version, error);
     } else if (error.details?.limit === "presence_bytes_max") {
-      this.refuse(watch, 0, error); // gateways of older releases have a lower limit
+      this.refuse(watch, 0, error); // the watch has opened with a presence that is too large
     } else if (START_OVER.has(error.reason)) {
       watch.here = undefined;
     } else if (!error.retryable && error.reason !== "OUTCOME_UNKNOWN") {

@@ -19,7 +19,7 @@ const TABLES = {
 };
 
 function nothing(found) {
-  if (found.nodes.length === 0) return "No load data is available: the nodes' release is too old.";
+  if (found.nodes.length === 0) return "No load data is available.";
   return found.named ? "No document has been used recently." : "Only operators can see the load by document and user.";
 }
 
