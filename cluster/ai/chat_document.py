@@ -2,7 +2,7 @@
 
 A reply is a sequence of the AI SDK's UI message chunks, one JSON text per line, of which handlers parse only tool calls. The
 worker streams batches of chunks, and then replaces them with the fewest chunks that build the same parts. Only those count
-toward the size of the conversation. Pages and workers of every release can read this form.
+toward the size of the conversation.
 
 The document holds the lease on a reply. An ask only wakes a worker, and may be delivered twice; the first worker to claim the
 attempt writes it. The lease counts the ticks of an alarm rather than time, so it cannot expire while the shard has no leader.
@@ -17,9 +17,6 @@ from datetime import timedelta
 from typing import ClassVar, Literal
 
 from cluster import Command, Document, Maybe, Principal, Record, Refused, Table, field, on, read
-
-_HAS_0_5_RULES = False
-"""True in the copy of a bundle that pins edition 0.5 or earlier (see `vendoring.with_pin`)."""
 
 ASSISTANT = Principal("assistant", "service")
 MESSAGE_BYTES_MAX = 512 * 1024
@@ -216,10 +213,10 @@ class ChatDocument(Document):
         If the attempt has already been stopped or has failed, `compacted` only replaces the batches that were kept.
         """
         if not self.holds_lease(attempt):
-            if attempt == self.reply_attempt and self.reply_state == "idle" and not _HAS_0_5_RULES:
+            if attempt == self.reply_attempt and self.reply_state == "idle":
                 _replace_batches(self, compacted)
             return False
-        if not _HAS_0_5_RULES and len((compacted or "".join(self.reply_chunks)).encode()) > _room(self):
+        if len((compacted or "".join(self.reply_chunks)).encode()) > _room(self):
             self.end_reply(ctx, "failed", TOO_LONG)
             return False
         self.end_reply(ctx, "done", chunks=compacted)
@@ -228,9 +225,9 @@ class ChatDocument(Document):
 
     @on.message(allow=is_assistant)
     def fail_reply(self, ctx: Command, attempt: int, error: str) -> None:
-        """End the reply with an error, which viewers see. From edition 0.6 on, a reply without one counts as stopped."""
+        """End the reply with an error, which viewers see. A reply without one counts as stopped."""
         if self.holds_lease(attempt):
-            self.end_reply(ctx, "failed" if error or _HAS_0_5_RULES else "stopped", error[:NOTE_LENGTH_MAX])
+            self.end_reply(ctx, "failed" if error else "stopped", error[:NOTE_LENGTH_MAX])
 
     @on.alarm
     def check_lease(self, ctx: Command) -> None:
@@ -288,14 +285,13 @@ class ChatDocument(Document):
         self.reply_attempt += 1
         self.reply_attempts_left -= 1
         self.reply_state, self.reply_ticks_left, self.reply_chunks = "asked", CLAIM_TICKS, []
-        self.reply_bytes_left = _room(self) if _HAS_0_5_RULES else STREAM_BYTES_MAX
+        self.reply_bytes_left = STREAM_BYTES_MAX
         ctx.cancel(self.worker_returned)  # at most one ask is open, and it has the full timeout
         ctx.ask(self.assistant, self.reply, then=self.worker_returned, within=ASK_TIMEOUT)
 
     def end_reply(self, ctx: Command, status: ChatStatus, error: str = "", chunks: str = "") -> None:
-        message, kept = self.messages[self.reply], chunks or "".join(self.reply_chunks)
-        if not _HAS_0_5_RULES:
-            kept = _lines_within(kept, _room(self))
+        message = self.messages[self.reply]
+        kept = _lines_within(chunks or "".join(self.reply_chunks), _room(self))
         self.reply_bytes_left = -1 if status == "done" else len(kept)
         self.chat_bytes += len(kept.encode()) + len(error.encode())
         message.content += kept
@@ -326,7 +322,7 @@ def _replace_batches(chat: ChatDocument, compacted: str) -> None:
 
 
 def _is_removable(chat: ChatDocument, reply: ChatMessage) -> bool:
-    if _HAS_0_5_RULES or not _may_have_run_tool(reply):
+    if not _may_have_run_tool(reply):
         return True
     try:
         # The base declares no default, which would conflict with a member of that name in an existing subclass or mixin.

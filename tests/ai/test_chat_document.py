@@ -314,9 +314,9 @@ def test_a_reply_can_be_removed_if_only_safe_tools_have_run(chat, content, is_re
         ("def tools_safe_to_repeat(self) -> None: ...", False),
     ],
 )
-def test_a_mixin_in_edition_0_6_may_use_the_name_for_anything(simulate, tmp_path, member, is_removable):
+def test_a_mixin_may_use_the_name_for_anything(simulate, tmp_path, member, is_removable):
     text = Path(__file__).with_name("chats.py").read_text().replace("tools_safe_to_repeat", "unused")
-    mixin = f'# moot: edition = "0.6"\nfrom cluster import Document, field\nclass Mixin(Document):\n    {member}\n'
+    mixin = f"from cluster import Document, field\nclass Mixin(Document):\n    {member}\n"
     (tmp_path / "mixed.py").write_text(mixin + text.replace("(ChatDocument", "(ChatDocument, Mixin"))
     ann, _, assistant = visitors(simulate(tmp_path / "mixed.py:Chats", by="ann@acme"))
     ann.say(id="1", text="find")

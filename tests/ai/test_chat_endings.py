@@ -1,8 +1,7 @@
-"""Tests what a chat keeps of a reply that ends, and when it may remove one, under the rules of each edition."""
+"""Tests what a chat keeps of a reply that ends, and when it may remove one."""
 
 import pytest
 
-from cluster.ai import chat_document
 from cluster.ai.chat_document import TOO_LONG, ToolHasRun
 from cluster.ai.chunks import encode
 from tests.ai.chat_steps import CALL, call
@@ -10,12 +9,6 @@ from tests.ai.plain_chat import PlainChat
 
 LINE = "x" * 39_999 + "\n"
 """Two of these fit in the conversation."""
-
-
-@pytest.fixture(params=[False, True], ids=["0.6", "0.5"])
-def is_old(request, monkeypatch):
-    monkeypatch.setattr(chat_document, "_HAS_0_5_RULES", request.param)
-    return request.param
 
 
 def streaming(*batches):
@@ -26,16 +19,16 @@ def streaming(*batches):
     return chat
 
 
-def test_batches_may_exceed_the_limit_of_the_conversation_from_edition_0_6_on(is_old):
+def test_batches_may_exceed_the_limit_of_the_conversation():
     chat = streaming(LINE, LINE, LINE)
-    assert chat.call("finish_reply", attempt=1, compacted="short\n", approvals=[]) == (not is_old)
-    assert chat.last == (("failed", TOO_LONG, LINE * 2) if is_old else ("done", "", "short\n"))
+    assert chat.call("finish_reply", attempt=1, compacted="short\n", approvals=[])
+    assert chat.last == ("done", "", "short\n")
 
 
-def test_a_stored_form_over_the_limit_fails_the_reply_from_edition_0_6_on(is_old):
+def test_a_stored_form_over_the_limit_fails_the_reply():
     chat = streaming(LINE)
-    assert chat.call("finish_reply", attempt=1, compacted=LINE * 3, approvals=[]) == is_old
-    assert chat.last == (("done", "", LINE * 3) if is_old else ("failed", TOO_LONG, LINE))
+    assert not chat.call("finish_reply", attempt=1, compacted=LINE * 3, approvals=[])
+    assert chat.last == ("failed", TOO_LONG, LINE)
 
 
 def test_a_stopped_reply_keeps_the_whole_lines_that_fit():
@@ -45,18 +38,18 @@ def test_a_stopped_reply_keeps_the_whole_lines_that_fit():
 
 
 @pytest.mark.parametrize("attempt", [1, 2])
-def test_only_its_own_attempt_compacts_a_stopped_reply_from_edition_0_6_on(is_old, attempt):
+def test_only_its_own_attempt_compacts_a_stopped_reply(attempt):
     chat = streaming("a\n", "b\n")
     chat.call("stop_reply")
     assert not chat.call("finish_reply", attempt=attempt, compacted="ab\n", approvals=[])
-    assert chat.last == ("stopped", "", "a\nb\n" if is_old or attempt == 2 else "ab\n")
+    assert chat.last == ("stopped", "", "a\nb\n" if attempt == 2 else "ab\n")
 
 
 @pytest.mark.parametrize("error", ["No.", ""])
-def test_a_failure_without_an_error_is_a_stop_from_edition_0_6_on(is_old, error):
+def test_a_failure_without_an_error_is_a_stop(error):
     chat = streaming("a\n")
     chat.call("fail_reply", attempt=1, error=error)
-    assert chat.last == ("failed" if error or is_old else "stopped", error, "a\n")
+    assert chat.last == ("failed" if error else "stopped", error, "a\n")
 
 
 def is_removable(content, **members):
@@ -92,8 +85,8 @@ def response(approved):
         pytest.param(call("search", "1")[:40], False, id="malformed"),
     ],
 )
-def test_a_reply_in_which_an_unsafe_tool_may_have_run_stays_from_edition_0_6_on(is_old, content, is_safe):
-    assert is_removable(content) == (is_safe or is_old)
+def test_a_reply_in_which_an_unsafe_tool_may_have_run_stays(content, is_safe):
+    assert is_removable(content) == is_safe
 
 
 @pytest.mark.parametrize(("safe", "counts"), [(frozenset({"search"}), True), (["search"], False), ("search", False)])

@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 import pytest
-from moot.errors import InvalidPayload, InvalidRequest, UploadLost
+from moot.errors import InvalidPayload, UploadLost
 from moot.simulate import load
 from moot.workers import Ask, worker
 
@@ -33,8 +33,8 @@ class Report(Document):
 
 @pytest.fixture
 def asking(tmp_path):
-    def simulate(edition="0.5"):
-        (tmp_path / "report.py").write_text(f'# moot: edition = "{edition}"\n{SOURCE}')
+    def simulate():
+        (tmp_path / "report.py").write_text(SOURCE)
         report = load(tmp_path / "report.py").simulate()
         report.visitor("ann@acme").render()
         return report, report.visitor(PRINTER)
@@ -84,11 +84,6 @@ def test_a_reference_that_the_leader_has_not_seen_is_rejected(asking):
         channel.check({"ask": "a", "value": dict(sorted(reference.items()))})
     with pytest.raises(InvalidPayload):
         channel.check({"ask": "#1.0", "value": reference})  # the result of a message to another document
-
-
-def test_earlier_editions_accept_no_file_for_an_answer(asking):
-    with pytest.raises(InvalidRequest, match=r"edition 0\.5 or later"):
-        asking("0.4")[1].upload(PDF)
 
 
 def test_a_flow_accepts_no_file_for_an_answer():

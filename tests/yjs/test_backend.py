@@ -17,9 +17,6 @@ from cluster.yjs import compactor, edit, load, merging, read_text, restore
 from tests.yjs.note_path import NOTE
 from tests.yjs.simulated import append, document_of
 
-# The note pins no edition.
-pytestmark = pytest.mark.filterwarnings("ignore:.*the recipient of an ask loses it:cluster.errors.EditionWarning")
-
 
 @pytest.fixture(scope="module")
 def note_class():

@@ -1,4 +1,4 @@
-"""Tests when the Python base for Yjs documents asks for a compaction, in the current edition and in edition 0.5."""
+"""Tests when the Python base for Yjs documents asks for a compaction."""
 
 from pathlib import Path
 
@@ -15,13 +15,6 @@ NOTE = Path(__file__).with_name("team_note.py")
 @pytest.fixture(scope="module")
 def note_class():
     return load(NOTE)
-
-
-@pytest.fixture(scope="module")
-def pinned_class(tmp_path_factory):
-    path = tmp_path_factory.mktemp("pinned") / "pinned_note.py"
-    path.write_text(f'# moot: edition = "0.5"\n{NOTE.read_text()}')
-    return load(path)
 
 
 def room_of(cls):
@@ -54,22 +47,8 @@ def test_a_partial_compaction_keeps_the_alarm_for_the_remaining_updates(note_cla
     assert room.requests() == [2]
 
 
-def test_edition_0_5_asks_once_for_a_long_log_and_again_right_after_a_success(pinned_class):
-    room = room_of(pinned_class)
-    room.grow(ROW_BYTES)
-    assert (room.requests(), has_timers(room.note)) == ([], False)
-    room.grow(COMPACT_BYTES_MIN)
-    room.grow(COMPACT_BYTES_MIN)
-    assert room.requests() == [2]
-    room.compact()
-    assert room.requests() == [3]
-    room.compact()
-    assert (room.requests(), has_timers(room.note)) == ([], False)
-
-
-@pytest.mark.parametrize("edition", ["note_class", "pinned_class"])
-def test_a_failed_compaction_of_a_long_log_is_retried_soon(request, edition):
-    room = room_of(request.getfixturevalue(edition))
+def test_a_failed_compaction_of_a_long_log_is_retried_soon(note_class):
+    room = room_of(note_class)
     room.grow(COMPACT_BYTES_MIN)
     room.compactor.asks()[0].refuse("out of memory")
     assert room.requests() == []

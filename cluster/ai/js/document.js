@@ -5,8 +5,6 @@
 import { bool, hours, int, list, literal, maybe, principal, record, refusal, seconds, str, table } from "../document/document.js";
 import { checkedForBase } from "../document/options.js";
 
-/** Whether the project pins edition 0.5 or earlier. The build defines it. */
-const HAS_0_5_RULES = globalThis.mootHas05Rules;
 const MESSAGE_BYTES_MAX = 512 * 1024;
 const STREAM_BYTES_MAX = 768 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 512;
@@ -90,17 +88,17 @@ function hasRunOnly({ content, decisions }, safe) {
   return unsafe.every((requests) => requests.length > 0 && requests.every((id) => id && !approved.has(id)));
 }
 
-const isRemovable = (reply, safe) => HAS_0_5_RULES || !mayHaveRunTool(reply) || (safe.length > 0 && hasRunOnly(reply, safe));
+const isRemovable = (reply, safe) => !mayHaveRunTool(reply) || (safe.length > 0 && hasRunOnly(reply, safe));
 
 // TypeScript has no `ctx.due`, so a reply shows that its alarm exists by the time of its last tick. Another field would force a new
 // version on every chat, so `reply_ticks_left` holds that time in whole seconds, with the ticks in place of the milliseconds.
 const ticksLeft = (doc) => doc.reply_ticks_left % 1000;
 const setTicksLeft = (doc, ctx, ticks) => { doc.reply_ticks_left = ctx.now - (ctx.now % 1000) + ticks; };
-/** Release 0.5 stored no time. */
+/** State that the base of release 0.5 wrote has no time. */
 const isAbandoned = (doc, ctx) => doc.reply_ticks_left >= 1000 && ctx.now - doc.reply_ticks_left > CLAIM_TICKS * TICK_MS;
 
 // A handler cannot afford to measure a long reply twice. After an attempt, `reply_attempts_left` therefore holds the negated size
-// of the batches that were kept. Releases before 0.7 stored no size.
+// of the batches that were kept. State that a base before release 0.7 wrote has no size.
 const setKeptBytes = (doc, size) => { doc.reply_attempts_left = 0 - size; };
 const keptBytes = (doc, batches) => (doc.reply_attempts_left < 0 ? -doc.reply_attempts_left : bytes(batches));
 /** Whether storing a text beside its batches could exceed the step budget. Text that is not ASCII costs about twice as much per byte. */
@@ -118,7 +116,6 @@ export function chatHandlers(chat, options) {
   const InvalidMessage = refusal("The message is too long, or its id is invalid.");
   const NotAuthor = refusal("Only its author can replace or remove a message.");
   const ToolHasRun = refusal("A reply in which a tool has run cannot be removed. Send a new message instead.");
-  ToolHasRun.unlessExported = NotAuthor; // programs of release 0.5 do not export it
   const UnknownApproval = refusal("No such tool call is waiting for approval.");
 
   const say = chat.message({
@@ -208,11 +205,11 @@ export function chatHandlers(chat, options) {
     allow: isAssistant,
     run(doc, ctx, { attempt, compacted, approvals }) {
       if (!holdsLease(doc, attempt)) {
-        if (attempt === doc.reply_attempt && doc.reply_state === "idle" && !HAS_0_5_RULES) replaceBatches(doc, compacted);
+        if (attempt === doc.reply_attempt && doc.reply_state === "idle") replaceBatches(doc, compacted);
         return false;
       }
       const content = compacted || doc.reply_chunks.join(""), size = bytes(content);
-      if (!HAS_0_5_RULES && size > room(doc)) {
+      if (size > room(doc)) {
         endReply(doc, ctx, "failed", TOO_LONG);
         return false;
       }
@@ -226,7 +223,7 @@ export function chatHandlers(chat, options) {
     args: { attempt: int, error: str },
     allow: isAssistant,
     run(doc, ctx, { attempt, error }) {
-      if (holdsLease(doc, attempt)) endReply(doc, ctx, error || HAS_0_5_RULES ? "failed" : "stopped", truncated(error));
+      if (holdsLease(doc, attempt)) endReply(doc, ctx, error ? "failed" : "stopped", truncated(error));
     },
   });
 
@@ -285,12 +282,12 @@ export function chatHandlers(chat, options) {
     doc.reply_state = "asked";
     setTicksLeft(doc, ctx, CLAIM_TICKS);
     doc.reply_chunks = [];
-    doc.reply_bytes_left = HAS_0_5_RULES ? room(doc) : STREAM_BYTES_MAX;
+    doc.reply_bytes_left = STREAM_BYTES_MAX;
     ctx.cancel(worker_returned);
     ctx.ask(doc.assistant, doc.reply, worker_returned, ASK_TIMEOUT_MS);
   }
 
-  function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), HAS_0_5_RULES ? MESSAGE_BYTES_MAX : room(doc))) {
+  function endReply(doc, ctx, status, error = "", [kept, size] = linesWithin(doc.reply_chunks.join(""), room(doc))) {
     const message = doc.messages.get(doc.reply);
     doc.reply_bytes_left = status === "done" ? -1 : kept.length;
     setKeptBytes(doc, size);

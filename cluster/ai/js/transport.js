@@ -144,11 +144,8 @@ class MootTransport {
     let reply;
     for (const [index, part] of message.parts.filter(isToolUIPart).entries()) {
       if (part.state !== "approval-responded" || stored[index]?.state !== "approval-requested" || callOf(part) !== callOf(stored[index])) continue;
-      const { id: approval, approved, reason = "" } = part.approval, decision = { approval, approved, reason };
-      reply = await this.#document.send("decide", { ...decision, attempt: view.reply_attempt }).catch((error) => {
-        if (error.details?.parameters !== "other") throw error;
-        return this.#document.send("decide", decision); // the base of release 0.5 has no parameter `attempt`
-      });
+      const { id: approval, approved, reason = "" } = part.approval;
+      reply = await this.#document.send("decide", { approval, approved, reason, attempt: view.reply_attempt });
     }
     if (!reply) throw new Error("The reply cannot continue: it has no open tool approval, or needs further decisions.");
     return { ...reply, known: row.content.length };

@@ -20,26 +20,18 @@ const LIBRARY = import.meta.dirname;
 const TARGET = "build";
 const MANIFEST = "document.json";
 const PAGE = "static/index.html";
-/** The first edition with TypeScript. Its nodes neither count rows nor check `safe_integers`. */
-const EARLY_EDITION = "0.3";
-/** The pins, including none, under which unknown options only warn, and a table from elsewhere arrives as plain JSON. */
-const LENIENT_EDITIONS = [undefined, "0.1", "0.2", EARLY_EDITION, "0.4"];
-/** The pins under which a Yjs document that names no readers admits everyone who passes the gate. */
-const OPEN_EDITIONS = [...LENIENT_EDITIONS, "0.5"];
-/** The pins under which `policy`, and the measures `count`, `sum`, `min`, `max` and `group`, ignore unknown options. */
-const EDITIONS_BEFORE_08 = [...OPEN_EDITIONS, "0.6", "0.7"];
 const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
 
-async function build(folder, edition) {
+async function build(folder) {
   if (LIBRARY === undefined) throw new Wrong(`TypeScript documents require Node.js 20.11 or later, but this is ${process.version}`);
-  const named = packageOf(folder).moot?.document, isEarly = edition === EARLY_EDITION;
+  const named = packageOf(folder).moot?.document;
   if (typeof named !== "string") throw new Wrong('package.json: no document is specified; add, for example, "moot": {"document": "tally.ts"}');
   if (!existsSync(join(folder, named))) throw new Wrong(`package.json: the document file ${named} does not exist`);
   const bundle = await bundler(folder), stem = basename(named, extname(named)), program = `${stem}.js`;
   const made = async (others) => {
-    const { text, map } = await compiled(bundle, join(folder, named), others, program, edition);
+    const { text, map } = await compiled(bundle, join(folder, named), others, program);
     const places = new Places(join(folder, TARGET), program, map);
     return { text, map, places, ...evaluated(text, program, places) };
   };
@@ -51,12 +43,12 @@ async function build(folder, edition) {
     ...(text.includes('mootRead("-zone"') && { time_zones: true }), // esbuild drops zones.js unless the document uses it
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
   });
-  const written = `${JSON.stringify(manifest, (key, value) => (isEarly && key === "safe_integers" && Array.isArray(value) ? undefined : value), 2)}\n`;
+  const written = `${JSON.stringify(manifest, null, 2)}\n`;
   replace(join(folder, TARGET), new Map([
     ...(await staticFiles(bundle, folder)),
     [program, text],
     [`${program}.map`, JSON.stringify(map)],
-    [`${MANIFEST}.map`, JSON.stringify({ ...places.mapOf(written, parts), x_moot_unknown_options: loaded.unknownOptions })],
+    [`${MANIFEST}.map`, JSON.stringify(places.mapOf(written, parts))],
     [MANIFEST, written], // last, because whoever sees it takes the others too
   ]));
 }
@@ -116,7 +108,7 @@ function imported(module, places) {
 }
 
 /** The program as one script, whose value is the function that nodes call, and its source map. */
-async function compiled(bundle, source, others, program, edition) {
+async function compiled(bundle, source, others, program) {
   const imports = others.map(({ file }, at) => `import * as other${at} from ${JSON.stringify(file)};`);
   const contents = `import { handler } from "./handle.js";
     import * as module from ${JSON.stringify(source)};
@@ -132,14 +124,7 @@ async function compiled(bundle, source, others, program, edition) {
     sourcemap: "external",
   };
   const output = async (callsIt) => {
-    const define = {
-      "globalThis.mootCallsHasOwnProperty": `${callsIt}`,
-      "globalThis.mootIsEarlyEdition": `${edition === EARLY_EDITION}`,
-      "globalThis.mootIsStrictEdition": `${!LENIENT_EDITIONS.includes(edition)}`,
-      "globalThis.mootHas05Rules": `${edition !== undefined && OPEN_EDITIONS.includes(edition)}`, // for the chat and Yjs bases
-      "globalThis.mootHas08Rules": `${!EDITIONS_BEFORE_08.includes(edition)}`,
-      "globalThis.mootRequiresReaders": `${!OPEN_EDITIONS.includes(edition)}`,
-    };
+    const define = { "globalThis.mootCallsHasOwnProperty": `${callsIt}` };
     const { outputFiles } = await bundle({ ...options, define });
     const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);
     return { text, map: JSON.parse(map) };
@@ -153,7 +138,7 @@ async function compiled(bundle, source, others, program, edition) {
 function evaluated(text, program, places) {
   const mootDeclared = (part) => places.note(part, new Error().stack);
   const unknownOptions = [];
-  const mootUnknownOption = (reason, isPolicy) => unknownOptions.push({ ...places.inStack(new Error().stack), reason, isPolicy });
+  const mootUnknownOption = (reason) => unknownOptions.push({ ...places.inStack(new Error().stack), reason });
   const globals = vm.createContext({ mootDeclared, mootUnknownOption, Intl: undefined, WebAssembly: undefined });
   try {
     // All files are in one function, and esbuild lets no inner name hide one of theirs. Lines and columns stay as the map has them.
@@ -170,8 +155,7 @@ function evaluated(text, program, places) {
 
 function described(loaded, places, file) {
   const { module, elsewhere, unknownOptions } = loaded;
-  // Other unknown options are left to the loader, which knows the edition.
-  const findings = unknownOptions.filter(({ isPolicy }) => isPolicy).map((option) => `${places.shown(option)}: ${option.reason}`);
+  const findings = unknownOptions.map((option) => `${places.shown(option)}: ${option.reason}`);
   const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     const isOwn = part.kind === "role" ? !elsewhere.has(part) : part.document === description.document;
@@ -222,7 +206,7 @@ function replace(target, files) {
 }
 
 try {
-  await build(realpathSync(process.argv[2] ?? "."), process.argv[3]);
+  await build(realpathSync(process.argv[2] ?? "."));
 } catch (error) {
   if (error.syscall !== undefined) console.error(`the build must be able to read the project and write to its ${TARGET}/ directory: ${error.message}`);
   else if (!(error instanceof Wrong)) throw error;

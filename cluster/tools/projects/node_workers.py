@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.errors import ClusterError
+from cluster.documents.typescript.installed import find_package
+from cluster.errors import ClusterError, InvalidBundle
 from cluster.foundation.command_errors import WrongUsage
 
 FILE: Final = "workers.ts"
 SOURCES: Final = (".ts", ".tsx", ".mts", ".cts", ".js", ".jsx", ".mjs", ".cjs", ".json")
 """The suffixes of the files that it may import."""
-SCRIPT: Final = Path("node_modules", "moot-client", "worker", "main.js")
 RESTART_S: Final = 1.0
 STOP_S: Final = 28.0
 """How long the process may take to stop. It gives running functions 25 seconds."""
@@ -69,15 +69,13 @@ class NodeWorkers:
         file = self.file.resolve()
         if shutil.which("node") is None:
             raise WrongUsage(f"{self.file} requires Node.js 20, but `node` was not found")
-        script = next((directory / SCRIPT for directory in file.parents if (directory / SCRIPT).is_file()), None)
-        if script is None:
-            raise WrongUsage(f"{self.file} requires the package moot-client of release 0.5 or later: npm install")
+        try:
+            scripts = find_package(file.parent) / "worker"
+        except InvalidBundle as error:
+            raise WrongUsage(error.message, state=f"no function of {self.file.name} runs") from None
         settings = {"channel": channel, "file": str(file), "spaces": list(self.spaces), "concurrency": self.concurrency}
-        preload = script.with_name("preload.js")  # packages before release 0.7 have none
-        options = ["--enable-source-maps"]
-        if preload.is_file():
-            options.append(f"--import={preload.as_uri()}")
-        return ["node", *options, str(script), json.dumps(settings)]
+        preload = (scripts / "preload.js").as_uri()
+        return ["node", "--enable-source-maps", f"--import={preload}", str(scripts / "main.js"), json.dumps(settings)]
 
     async def _run_process(self, stop: asyncio.Event) -> int:
         ours, theirs = socket.socketpair()

@@ -1,7 +1,7 @@
 // Type declarations for "moot-client/yjs/document". See docs/authoring/yjs.md for an example.
 
 import type {
-  Alarm, Answer, Anyone, Blob, Ctx, Defaulted, Document, Message, Presence, Principal, RefusalClass, TableType, Type, Values,
+  Alarm, Answer, Blob, Ctx, Defaulted, Document, Message, Presence, Principal, RefusalClass, TableType, Type, Values,
 } from "../document/document.js";
 
 type Empty = Record<never, never>;
@@ -26,9 +26,9 @@ export declare const isCompactor: (doc: { readonly compactor: Principal }, who: 
 
 /**
  * Returns the policies of the Yjs fields. Spread them into `visible`. `mayEdit` decides who may change the content, and `mayRead`
- * who sees it. Edition 0.6 requires `mayRead`. Before, it defaults to everyone who passes the gate.
+ * who sees it. To admit everyone who passes the gate, write `mayRead: anyone`.
  */
-export declare function yjsVisible<E, R = Anyone>(policies: { mayEdit: E; mayRead?: R }): {
+export declare function yjsVisible<E, R>(policies: { mayEdit: E; mayRead: R }): {
   readonly [K in "snapshot" | "through" | "last" | "updates" | "content_id"]: NoInfer<R>;
 } & { readonly editable: NoInfer<E> };
 

@@ -17,7 +17,7 @@ export function updatesAfter(view, applied) {
   return updates;
 }
 
-/** Whether a view has the log of an earlier one as its beginning. Clusters before 0.6 restore a document within its epoch. */
+/** Whether a view has the log of an earlier one as its beginning. Equal epochs do not prove that if the cluster was replaced. */
 export function continues(earlier, view) {
   if (view.last < earlier.last || view.through < earlier.through || view.through > earlier.last) return false;
   if (earlier.content_id && view.content_id !== earlier.content_id) return false;

@@ -48,9 +48,9 @@ def project(folder: Path, name: str, text: str | None = None) -> Path:
     return made
 
 
-def build(made: Path, *edition: str) -> str:
+def build(made: Path) -> str:
     """Build a project. Returns what is wrong."""
     script = made.parent / "node_modules" / NAME / "document" / "build.js"
-    done = subprocess.run(["node", script, made, *edition], capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
+    done = subprocess.run(["node", script, made], capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
     assert (done.returncode == 0) is (done.stderr == ""), done.stdout + done.stderr
     return done.stderr

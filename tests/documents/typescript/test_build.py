@@ -15,7 +15,8 @@ from cluster.documents.deploy.typescript_explanations import IN_TYPESCRIPT
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
-from cluster.documents.typescript.building import SCRIPT, build
+from cluster.documents.typescript.building import build
+from cluster.documents.typescript.installed import PACKAGE
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.simulate.importing import load
 from tests.documents.typescript.project import DOCUMENTS, needs_node, project, with_packages
@@ -52,7 +53,7 @@ def test_grpc_names_reach_the_schema(installed: Path) -> None:
     """
     folder = project(installed, "chosen_names", text)
     build(folder)
-    bundle = from_path(folder).pinned(8)
+    bundle = from_path(folder)
     assert read_schema(bundle)["grpcNames"] == {"descriptor": "summary"}
 
 
@@ -201,7 +202,6 @@ export const Notes = note.aggregate(entry, {
 
 def test_an_index_can_be_searched_and_its_rows_omit_the_text(installed: Path) -> None:
     made = project(installed, "searched", SEARCHED)
-    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "searched.ts", "edition": "0.6"}}))
     note = load(made).simulate()
     assert [row["value"] for row in note.find("Notes.all", {"text": "TEA gr*", "tags": "drink"}).rows] == [{"tags": ["drink"]}]
     assert note.find("Notes.all", {"text": "gr"}).rows == []
@@ -214,7 +214,6 @@ export const arm = note.message({ run(doc, ctx) { ctx.after(minutes(1), grow); }
 
 def test_an_index_limit_does_not_cancel_an_alarm(installed: Path) -> None:
     made = project(installed, "reminded", SEARCHED.replace("measure, ", "measure, minutes, ") + REMINDED)
-    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "reminded.ts", "edition": "0.7"}}))
     note = load(made).simulate()
     note.visitor("ann@acme").arm()
     note.advance(timedelta(minutes=2))
@@ -448,8 +447,8 @@ def test_what_is_missing_is_named(installed: Path, tmp_path: Path) -> None:
         build(made)
     with pytest.raises(InvalidBundle, match="run moot wasm build"):
         from_path(made)
-    library = tmp_path / SCRIPT.parent
-    shutil.copytree(installed / SCRIPT.parent, library)
+    library = tmp_path / PACKAGE
+    shutil.copytree(installed / PACKAGE, library)
     with pytest.raises(InvalidBundle, match="npm install --save-dev esbuild"):
         build(made)
     (made / "package.json").write_text(json.dumps({"moot": {"document": "none.ts"}}))

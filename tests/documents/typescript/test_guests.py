@@ -38,7 +38,6 @@ process.exit(0);
 @needs_node
 def test_a_user_adopts_a_guest(tmp_path: Path) -> None:
     made, moot = project(with_packages(tmp_path), "room", DOCUMENT), tmp_path / "moot"
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.5"\n')
     (made / "script.js").write_text(SCRIPT)
     moot.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m cluster "$@"\n')
     moot.chmod(0o755)

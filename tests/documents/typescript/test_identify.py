@@ -40,7 +40,6 @@ process.exit(0);
 @needs_node
 def test_a_user_joins_with_verified_claims(tmp_path: Path) -> None:
     made, moot = project(with_packages(tmp_path), "team", DOCUMENT), tmp_path / "moot"
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.7"\n')
     (made / "script.js").write_text(SCRIPT)
     moot.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m cluster "$@"\n')
     moot.chmod(0o755)

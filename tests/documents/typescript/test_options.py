@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import deployable, warnings_about
-from cluster.errors import HandlerFailed, InvalidBundle
-from cluster.simulate.importing import load, local_loader
+from cluster.errors import HandlerFailed
+from cluster.simulate.importing import load
 from tests.documents.typescript.project import DOCUMENTS, build, needs_node, project, with_packages
 
 pytestmark = needs_node
@@ -110,7 +109,7 @@ def unreported(folder: Path, options: dict[str, list[str]]) -> list[str]:
     """Build a document that gives every declaration a misplaced policy, and return the declarations that the build accepts."""
     names = [name for name in options if not name.startswith("ctx.")]
     lines = [call(name, "allowed: true" if at % 2 else "unless: policy") for at, name in enumerate(names)]
-    errors = build(project(folder, "wrong", HEAD + ";\n".join(lines)), "0.8")
+    errors = build(project(folder, "wrong", HEAD + ";\n".join(lines)))
     first = HEAD.count("\n") + 1
     return [name for line, name in enumerate(names, first) if f"wrong.ts:{line}: {name} has no option" not in errors]
 
@@ -125,15 +124,9 @@ def test_a_declaration_that_skips_the_check_is_found(tmp_path: Path, options: di
     assert unreported(tmp_path, options) == ["links"]
 
 
-def test_other_unknown_options_of_declarations_follow_the_edition(installed: Path) -> None:
+def test_the_build_rejects_an_unknown_option_that_is_no_policy(installed: Path) -> None:
     folder = project(installed, "typo", HEAD + "export const title = note.view({ returns: m.str, allow: m.anyone, run });")
-    assert build(folder) == ""
-    files, finding = from_path(folder), "typo.ts:6: manifest: view has no option `allow`"
-    for pin in (None, 4):
-        (warning,) = warnings_about(deployable(local_loader(folder)(files.pinned(pin))))
-        assert warning.startswith(finding)
-    with pytest.raises(InvalidBundle, match=finding):
-        deployable(local_loader(folder)(files.pinned(5)))
+    assert build(folder).startswith("typo.ts:6: view has no option `allow` (")
 
 
 MEASURES = """
@@ -147,23 +140,13 @@ export const isAnn = note.policy(policy, odd);
 """
 
 
-def pinned_project(folder: Path, name: str, text: str, edition: str) -> Path:
-    made = project(folder, name, text)
-    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": f"{name}.ts", "edition": edition}}))
-    return made
+def test_measures_and_policies_reject_unknown_options(installed: Path) -> None:
+    errors = build(project(installed, "odd", HEAD + MEASURES))
+    functions = re.findall(r"(\S+) has no option `colour`", errors)
+    assert set(functions) == {"measure.count", "measure.sum", "measure.min", "measure.max", "measure.group", "policy"}
 
 
-def test_measures_and_policies_reject_unknown_options_only_from_edition_0_8(installed: Path) -> None:
-    old = load(pinned_project(installed, "lenient", HEAD + MEASURES, "0.7")).simulate()
-    assert old.aggregate("Lines").value == {"count": 1, "sum": 7, "min": 7, "max": 7, "group": {"7": 1}}
-    with pytest.raises(InvalidBundle, match="colour"):
-        load(pinned_project(installed, "strict", HEAD + MEASURES, "0.8"))
-
-
-@pytest.mark.parametrize("edition", ["0.4", "0.5"])
-def test_ctx_checks_its_options(
-    tmp_path: Path, options: dict[str, list[str]], edition: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_ctx_checks_its_options(tmp_path: Path, options: dict[str, list[str]]) -> None:
     names = [name for name in options if name.startswith("ctx.")]
     cases = "".join(f'if (name === "{name}") {call(name, "...extra")};' for name in names)
     text = f"""{HEAD}
@@ -172,17 +155,12 @@ def test_ctx_checks_its_options(
         }});
         export const positional = note.message({{ run(doc, ctx) {{ ctx.emit(Rung, {{}}, policy); }} }});
     """
-    (with_packages(tmp_path) / "package.json").write_text(json.dumps({"moot": {"edition": edition}}))
-    document = load(project(tmp_path, "calls", text)).simulate()
+    document = load(project(with_packages(tmp_path), "calls", text)).simulate()
     ann = document.visitor("ann@acme")
     with pytest.raises(HandlerFailed, match="would protect nothing"):
         ann.positional()
     for name in names:
         with pytest.raises(HandlerFailed, match=f"{name} has no option `to`, so this policy would protect nothing"):
             ann.act(name=name, extra={"to": "bob@acme"})
-        if edition == "0.5":
-            with pytest.raises(HandlerFailed, match=f"{name} has no option `colour`"):
-                ann.act(name=name, extra={"colour": "red"})
-        else:
+        with pytest.raises(HandlerFailed, match=f"{name} has no option `colour`"):
             ann.act(name=name, extra={"colour": "red"})
-            assert f"{name} has no option `colour`" in capsys.readouterr().out

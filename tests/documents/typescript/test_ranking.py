@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -10,10 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import deployable
-from cluster.errors import InvalidBundle
-from cluster.simulate.importing import load, local_loader
+from cluster.simulate.importing import load
 from tests.documents.typescript.project import needs_node, project, with_packages
 
 pytestmark = needs_node
@@ -39,18 +35,14 @@ process.exit(0);
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    made = project(with_packages(tmp_path_factory.mktemp("ranking")), "note", NOTE)
-    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "note.ts", "edition": "0.8"}}))
-    return made
+    return project(with_packages(tmp_path_factory.mktemp("ranking")), "note", NOTE)
 
 
-def test_the_best_match_comes_first_from_edition_0_8(folder):
+def test_the_best_match_comes_first(folder):
     cls = load(folder)
     note = cls.simulate(key="a", text="tea cake")
     note.beside(cls, key="b", text="tea tea")
     assert [row["document"] for row in note.find("Notes.best", {"text": "tea"}).rows] == ["b", "a"]
-    with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-        deployable(local_loader(folder)(from_path(folder).pinned(7)))
 
 
 @pytest.mark.extended

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -11,20 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import deployable
 from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, Unavailable
-from cluster.simulate.importing import load, local_loader
+from cluster.simulate.importing import load
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER
 
 pytestmark = needs_node
-
-
-def pinned(installed, name, text=None):
-    folder = project(installed, name, text)
-    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": f"{name}.ts", "edition": "0.8"}}))
-    return folder
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +30,7 @@ def classes(installed):
         file = installed / f"{name.lower()}.py"
         file.write_text(SOURCE)
         python[name] = load(f"{file}:{name}")
-    return python | {name: load(pinned(installed, name)) for name in ("orgs", "tickets")}
+    return python | {name: load(project(installed, name)) for name in ("orgs", "tickets")}
 
 
 def help_desk(org_class, ticket_class):
@@ -88,12 +79,6 @@ def test_only_the_messages_that_read_a_verdict_fail_without_it(classes):
         customer.check(who=CUSTOMER)
 
 
-def test_an_earlier_edition_rejects_both_sides(installed, classes):
-    for name in ("orgs", "tickets"):
-        with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-            deployable(local_loader(installed / name)(from_path(installed / name).pinned(7)))
-
-
 HEAD = """import * as m from "moot-client/document";
 const agents = m.space("orgs").policy("is_agent");
 export const isAgent = m.policyOf(agents, { key: "org" });
@@ -122,7 +107,7 @@ MISTAKES = {
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_use_that_cannot_work_is_rejected(installed, name):
     text, reason = MISTAKES[name]
-    folder = pinned(installed, name, HEAD + text)
+    folder = project(installed, name, HEAD + text)
     source = "export const org = m.document({ gate: m.anyone, state: {} }), is_open = org.policy(m.anyone);"
     (folder / "source.ts").write_text(f"{HEAD.splitlines()[0]}\n{source}")
     with pytest.raises(InvalidBundle, match=reason):

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from chaos.documents import helpdesk
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.new_code import deployable
 from cluster.documents.runtime import Code, Invocation
-from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.errors import PermissionDenied
 from cluster.ids import DocumentId, Principal
 from cluster.simulate.importing import load, local_loader
 from tests.documents.typescript.project import needs_node, project, with_packages
@@ -59,7 +57,6 @@ def test_a_write_outdates_only_the_callers_whose_row_it_changes(tmp_path):
 def test_a_policy_in_either_language_decides(tmp_path):
     folder = project(with_packages(tmp_path), "desk", DESK)
     (folder / "team.ts").write_text(TEAM)
-    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "desk.ts", "edition": "0.7"}}))
     desk = load(folder).simulate(key="acme")
     desk.beside(helpdesk.Team, key="acme").visitor("ann@acme").appoint(agents=["ann@acme"])
 
@@ -71,8 +68,6 @@ def test_a_policy_in_either_language_decides(tmp_path):
         assert len(desk.find(index, {"team": "acme"}, by=agent).rows) == 1
         with pytest.raises(PermissionDenied):
             desk.find(index, {"team": "acme"}, by=stranger)
-    with pytest.raises(InvalidBundle, match=r"pin to edition 0\.7"):
-        deployable(local_loader(folder)(from_path(folder).pinned(6)))
 
 
 BOARD = """import * as m from "moot-client/document";
@@ -94,7 +89,6 @@ export const Lines = desk.aggregate(line, { gate: m.anyone, measures });
 
 def test_every_measure_accepts_a_scope(tmp_path):
     folder = project(with_packages(tmp_path), "desk", BOARD)
-    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "desk.ts", "edition": "0.8"}}))
     desk = load(folder).simulate(key="acme")
 
     top = [{"document": "acme", "value": {"team": "acme", "n": 7}}]
@@ -103,5 +97,3 @@ def test_every_measure_accepts_a_scope(tmp_path):
         with pytest.raises(PermissionDenied):
             desk.aggregate(f"Lines.{name}", {"team": "acme"}, by="ann@acme")
     assert desk.aggregate("Lines").value == {}
-    with pytest.raises(InvalidBundle, match=r"pin to edition 0\.8"):
-        deployable(local_loader(folder)(from_path(folder).pinned(7)))

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from datetime import timedelta
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.new_code import deployable, warnings_about
-from cluster.errors import HandlerFailed, InvalidBundle
-from cluster.simulate.importing import load, local_loader
-from tests.documents.typescript.project import build, needs_node, project, with_packages
+from cluster.errors import HandlerFailed
+from cluster.simulate.importing import load
+from tests.documents.typescript.project import needs_node, project, with_packages
 
 pytestmark = needs_node
 
@@ -37,7 +34,6 @@ def installed(tmp_path_factory):
 
 def test_handlers_read_the_last_value_and_decisions_cannot(installed):
     folder = project(installed, "room", ROOM + DECISIONS)
-    (folder / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "room.ts", "edition": "0.7"}}))
     cls = load(folder)
     room = cls.simulate()
     host, user = room.beside(cls, key="host"), room.visitor("ann@acme")
@@ -49,13 +45,3 @@ def test_handlers_read_the_last_value_and_decisions_cannot(installed):
     room.part(host)
     room.advance(timedelta(seconds=10))
     assert user.greet() == "ann@acme"
-    with pytest.raises(InvalidBundle, match=r"room.ts:4: .*needs a pin to edition 0.7"):
-        deployable(local_loader(folder)(from_path(folder).pinned(6)))
-
-
-def test_a_warning_names_the_option_and_the_pin(installed):
-    folder = project(installed, "earlier", ROOM.replace(", staleOk: true", ""))
-    assert build(folder) == ""
-    (warning,) = warnings_about(deployable(local_loader(folder)(from_path(folder))))
-    assert warning.startswith("earlier.ts:4: ")
-    assert 'add `staleOk: true` to it, and add `"edition": "0.7"`' in warning

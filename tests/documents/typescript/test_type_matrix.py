@@ -15,9 +15,11 @@ from cluster.documents.api.document import Document
 from cluster.documents.state import Blob, Refused
 from cluster.documents.wasm.calls import GuestFunction
 from cluster.errors import ClusterError, HandlerFailed, HandlerRefused
+from cluster.simulate import document as simulation
 from cluster.simulate.importing import load
 from tests.documents.typescript.project import LIBRARY, needs_node, project, with_packages
 from tests.documents.typescript.type_matrix import PLACES, RECIPES, source
+from tests.stored_bundles import stored
 
 pytestmark = needs_node
 
@@ -35,7 +37,6 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def documents(installed: Path) -> dict[str, Versions]:
-    (installed / "package.json").write_text('{"moot": {"edition": "0.5"}}')
     found: dict[str, Versions] = {"python": [], "typescript": []}
     for version in (1, 2):
         (file := installed / f"python_{version}.py").write_text(source("python", version))
@@ -148,7 +149,7 @@ export const guess = album.message({
 """
 
 
-def test_a_handler_can_store_only_blobs_that_it_received_and_only_from_edition_5_on(tmp_path: Path) -> None:
+def test_a_handler_can_store_only_blobs_that_it_received(tmp_path: Path) -> None:
     folder, file = project(with_packages(tmp_path), "album", ALBUM), Blob(b"cover", MEDIA_TYPE)
     ann = load(folder).simulate().visitor("ann@acme")
     ann.store(file=file)
@@ -156,6 +157,10 @@ def test_a_handler_can_store_only_blobs_that_it_received_and_only_from_edition_5
         with pytest.raises(HandlerFailed, match="must be an unmodified value"):
             ann.send(message, arguments)
 
-    (tmp_path / "package.json").write_text('{"moot": {"edition": "0.4"}}')
+
+def test_a_handler_of_format_4_cannot_store_a_blob(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    cls = load(project(with_packages(tmp_path), "album", ALBUM))
+    bundle, root = simulation.files_of(cls)
+    monkeypatch.setattr(simulation, "files_of", lambda cls: (stored(bundle, 4), root))
     with pytest.raises(HandlerFailed, match=r"a blob must be \{"):
-        load(folder).simulate().visitor("ann@acme").store(file=file)
+        cls.simulate().visitor("ann@acme").store(file=Blob(b"cover", MEDIA_TYPE))

@@ -75,8 +75,7 @@ const score = await simulate({ team: "acme", number: 3 }, { key: "acme" }), acme
 assert.deepEqual(await score.visitor("ann@acme").aggregate("Scores/total", acme), { total: 3 });
 await assert.rejects(score.visitor("eve@acme").aggregate("Scores/total", acme), /access denied/);
 """
-SCORES = """# moot: edition = "0.8"
-from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
+SCORES = """from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
 
 class Result(Record):
     team: str

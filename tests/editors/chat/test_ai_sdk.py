@@ -11,6 +11,7 @@ from cluster.documents.deploy.bundle import from_path
 from tests.documents.declaration.released_bases import with_released_bases
 from tests.editors.chat.project import chat_project
 from tests.editors.nodejs.processes import running, succeeds
+from tests.stored_bundles import stored
 from tests.upgrade.release import files, packed
 
 pytestmark = pytest.mark.slow
@@ -65,8 +66,7 @@ async def test_late_pages_and_the_workers_costs_and_log(project, tmp_path):
             succeeds(process)
 
 
-TEAM = """# moot: edition = "0.8"
-from moot import Command, Document, Principal, anyone, field, on, read
+TEAM = """from moot import Command, Document, Principal, anyone, field, on, read
 from moot.ai.chat_document import ChatDocument
 from moot.yjs.ydocument import YDocument
 
@@ -111,11 +111,11 @@ async def test_a_chat_and_a_yjs_editor_follow_the_policies_of_another_document(p
 @pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("older", ["page", "worker", "base"])
-async def test_each_part_of_0_5_0_works_with_the_current_others(project, tmp_path, tmp_path_factory, older):
-    released = files(next(each for each in packed() if each.version == "0.5.0").archive.read_bytes())
-    old, bundle = chat_project(tmp_path_factory.mktemp("old")), from_path(DOCUMENT).pinned(5)
+async def test_each_part_of_0_8_0_works_with_the_current_others(project, tmp_path, tmp_path_factory, older):
+    released = files(next(each for each in packed() if each.version == "0.8.0").archive.read_bytes())
+    old, bundle = chat_project(tmp_path_factory.mktemp("old")), from_path(DOCUMENT)
     if older == "base":
-        bundle = with_released_bases(bundle, released)
+        bundle = stored(with_released_bases(bundle, released), 8)
     for path, content in released.items():
         if Path(path).parent == Path("cluster/ai/js"):
             (old / "node_modules/moot-client/ai" / Path(path).name).write_bytes(content)
