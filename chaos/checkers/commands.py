@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import ShardId
-from cluster.shard.model.entries import LogCommand, decode_entry
+from cluster.shard.model.entries import LogCommand
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -57,7 +57,7 @@ class Commands(Checker):
             return  # only a replica that is not frozen runs the command, and the thaw undoes it
         users = self._users.setdefault(name[:2], set())
         users.add(command.session)
-        if len(users) > self._remembered(shard, index):
+        if len(users) > self.world.settings.sessions_max:
             self._crowded.add(name[:2])
         if self.ran_at.setdefault(name, where) != where:
             raise Violation(
@@ -79,12 +79,6 @@ class Commands(Checker):
     def crowded(self, document: tuple[str, str]) -> bool:
         """Whether more sessions and idempotency keys have used a document than its session table could hold at the time."""
         return document in self._crowded
-
-    def _remembered(self, shard: int, index: int) -> int:
-        """The capacity of a document's session table at an entry."""
-        _, payload = self.world.consensus.committed[ShardId(shard)][index]
-        settings = self.world.settings
-        return settings.sessions_max if decode_entry(payload).semantics >= 3 else settings.keys_max
 
     def _in_order(self, command: LogCommand, where: LogLocation) -> None:
         """Check that a command that runs for the first time is the next one of its session at this document."""

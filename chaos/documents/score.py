@@ -48,3 +48,5 @@ class Scores(Aggregate, source=Score.given):
     least = measure.min("number")
     ranked = measure.index("number")
     own = measure.index("number", of="owner")
+    searched = measure.index("number", of="owner", words="text", disclose=True)
+    weighed = measure.index("number", of="owner", words="text", ranked=True, disclose=True)

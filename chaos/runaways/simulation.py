@@ -39,9 +39,10 @@ from cluster.foundation.guests import guest_of
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX, Delta, Kind, Operation, Reply
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.apply import runner
-from cluster.shard.model.entries import ENTRY_STEPS_MAX, SEMANTICS
-from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR, REQUIRE_CHANNEL
+from cluster.shard.model.entries import ENTRY_STEPS_MAX
+from cluster.shard.system.program import JOIN_CHANNEL, OPERATOR
 
 BUDGET_MS: Final = 1_500.0
 """The simulated duration of a full budget, which is about that of a real one."""
@@ -115,8 +116,6 @@ def _triggered(cell: Cell, nodes: int, bug_steps: int = 0) -> Iterator[_Neighbou
         clients.deploy()
         if cell.trigger.secure:
             clients.make_secure()
-        if cell.trigger.upgraded:
-            clients.finish_upgrade()
         neighbours = _Neighbours(cluster, clients)
         asyncio.run(play(clients, cell.trigger.recipe, cell.runs))
         yield neighbours
@@ -147,7 +146,7 @@ class _Clients:
     def deploy(self) -> None:
         """Create the cluster's metadata and both spaces."""
         shard_map = base64.b64encode(self.leader.core.routing.map.encode()).decode()
-        self.complete([self._system(Kind.CREATE, "", shard_map=shard_map)])
+        self.complete([self._system(Kind.CREATE, "", shard_map=shard_map, protocol=PROTOCOL_VERSION_MAX)])
         self.complete([self._deployment(OTHER_SPACE, bundle_of(subjects.HEALTHY)), self._deployment(SPACE, self._code())])
 
     def make_secure(self) -> None:
@@ -156,10 +155,6 @@ class _Clients:
         for number, name in enumerate(self._cluster.nodes, 1):
             node = {"node": name, "directory": f"{number:032}", "key": f"{number:064}", "host": name, **address}
             self.complete([self._system(Kind.SEND, JOIN_CHANNEL, **node)])
-
-    def finish_upgrade(self) -> None:
-        """Move the cluster to the latest log version."""
-        self.complete([self._system(Kind.SEND, REQUIRE_CHANNEL, protocol=SEMANTICS)])
 
     async def call(self, requests: list[Request]) -> list[Any]:
         if not requests:

@@ -31,7 +31,6 @@ class Trigger:
     fits: whether a run uses most of its limit and succeeds, instead of exhausting it.
     delay_ms: how much later than a few seconds the runs may begin.
     secure: whether the code runs only in a secure cluster.
-    upgraded: whether it runs only at the latest log version.
     """
 
     subject: Subject
@@ -41,7 +40,6 @@ class Trigger:
     fits: bool = False
     delay_ms: int = 0
     secure: bool = False
-    upgraded: bool = False
 
 
 _ARM: Final = once(Kind.SEND, "arm")
@@ -81,7 +79,6 @@ _COMMANDS: Final = {
         subjects.FAILED_ALARM,
         (per_document(Kind.SEND, "after"), pause, pause, pause, _ARM_ALL, per_document(Kind.REPEAT, position=[1, 3])),
         "command:REPEAT operation:REPEAT",
-        upgraded=True,
     ),
     "ask-timeouts": Trigger(subjects.ASKS, (counted("ask", seconds=1),)),
     "answers": Trigger(

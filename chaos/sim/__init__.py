@@ -90,7 +90,6 @@ Clients and operators:
     late_deployment.py      deploys new code during the run
     rollouts.py             rolls out new code to some documents, then to all, and rolls it back
     renames.py              deploys versions that rename fields, and rolls them back
-    older_code.py           starts with code from release 0.2, and raises the log's semantics version
     old_code.py             deploys until a space's timeline no longer lists code that documents need
     access_changes.py       revokes tokens and replaces an issuer's keys
     watch_churn.py          closes watches while their gateway fails over to a new leader

@@ -16,7 +16,6 @@ from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.errors import HandlerFailed, OutcomeUnknown, UnknownFailure
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.shard.model.entries import RULES, SEMANTICS
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario
@@ -47,8 +46,6 @@ class FailedCommands(FinalPhase):
         """Run the phase. Raises Violation."""
         world = self._world
         world.dismiss_workloads()
-        self._decide("require", {"protocol": SEMANTICS})
-        self._await(lambda: [f"{n.name} lags" for n in world.running() if not RULES[n.core.metadata.semantics].keeps_failures])
         self._deploy(SOURCE)
         for key in KEYS:
             self._ask(Kind.CREATE, key, b'{"alarms":%d}' % ALARMS)

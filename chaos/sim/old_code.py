@@ -18,7 +18,6 @@ from chaos.plans.operations import OLD_CODE_SPACE
 from chaos.sim.bounds import Bound
 from chaos.sim.clients import UnaryCall
 from chaos.sim.late_deployment import BUNDLE
-from chaos.sim.older_code import as_of_0_2
 from cluster.documents.deploy.bundle import decode
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_SPACE, Principal
@@ -34,8 +33,8 @@ _WHO = str(Principal("operator", "moot"))
 
 @cache
 def _version(number: int) -> str:
-    """The same class with a different comment, in a bundle format that every simulated cluster supports."""
-    bundle = decode(as_of_0_2(BUNDLE))
+    """The same class with a different comment."""
+    bundle = decode(BUNDLE)
     files = tuple((path, b"%b# %d\n" % (content, number)) for path, content in bundle.files)
     return base64.b64encode(replace(bundle, files=files).encode()).decode()
 

@@ -26,7 +26,6 @@ from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import Principal
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import RULES
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -109,7 +108,7 @@ class OperatorEdits(Observer):
                 "state": msgspec.msgpack.encode({"total": self._total, "value": self._word}),
             }
             self._ask(Kind.FORK, FORK, "", order, (1, index + 1), lambda reply: self._forked(order, reply))
-        elif self._steps in RESTORED_AT and self._restores_start_epochs():
+        elif self._steps in RESTORED_AT:
             self._restore()
         elif self._steps % 2:
             self._total = self._steps * 1000
@@ -131,12 +130,6 @@ class OperatorEdits(Observer):
             place, total, identity = (epoch, index + 1), str(self._total).encode(), self._source.randbytes(16)
             self._add = partial(self._ask, Kind.SEND, KEY, "add", {"amount": 1}, place, answer=total, identity=identity)
             self._add(self._pause)
-
-    def _restores_start_epochs(self) -> bool:
-        """Whether any leader would log a restore under that rule."""
-        nodes = list(self.world.running())
-        all_run = len(nodes) == len(self.world.nodes)
-        return all_run and all(RULES[node.core.metadata.semantics].rewinds for node in nodes)
 
     def _restore(self) -> None:
         """Take back the last message, and then retry that message."""

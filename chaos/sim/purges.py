@@ -50,8 +50,6 @@ class Purges(FinalPhase):
         """Run the phase. Raises Violation."""
         world = self._world
         world.dismiss_workloads()
-        self._decide("require", {"protocol": 4})
-        self._await(lambda: [f"{node.name} lags" for node in world.running() if node.core.metadata.semantics < 4])
         before = [self._ask(Kind.CREATE, key, b"{}") for key in KEYS]
         for key in KEYS:
             self._ask(Kind.ERASE, key, b'{"reason":"on request"}')

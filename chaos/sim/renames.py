@@ -19,8 +19,6 @@ from chaos.sim.clients import UnaryCall
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import DocumentExists
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.shard.model.entries import SEMANTICS
-from cluster.shard.system.program import REQUIRE_CHANNEL
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -81,7 +79,6 @@ class Renamer(Observer):
         return ["fields are still being renamed"] if self._loop.busy else []
 
     async def _walk(self) -> None:
-        await self._operate(REQUIRE_CHANNEL, protocol=SEMANTICS)
         numbers = range(1, DOCUMENTS + 1)
         await asyncio.gather(*[self._send(Kind.CREATE, number, "", number=number) for number in numbers])
 

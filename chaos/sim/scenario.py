@@ -14,7 +14,6 @@ import random
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
-from chaos.checkers.aggregates import SEARCHED
 from chaos.checkers.own_writes import CREDIT_BYTES_MIN
 from chaos.plans.aimed import AimedPlan
 from chaos.plans.disasters import SPARES, DisasterPlan
@@ -83,6 +82,7 @@ from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.placement.rules import PlacementRules
@@ -106,8 +106,6 @@ THEME_SHARES = {Theme.RIVALS: 0.12, Theme.STORMS: 0.12, Theme.LEASES: 0.08}
 """Shares of the seeds with each `Theme`. All other seeds are MIXED."""
 SPLIT_SHARE = 0.25
 """Share of seeds in which shards are split. Seeds about leases have no splits."""
-OLDER_CODE_SHARE = 0.25
-"""Share of seeds whose cluster begins with code of release 0.2."""
 UPGRADE_SHARE = 0.4
 """Share of seeds that deploy new code during the run.
 
@@ -210,7 +208,7 @@ class Limits:
 
     @property
     def keys_max(self) -> int:
-        """The number of idempotency keys that a document retains, which is also its session limit under older log semantics.
+        """The number of idempotency keys that a document retains.
 
         With a lower value, only a third of the seeds could have operator edits.
         """
@@ -249,8 +247,7 @@ class Scenario:
     history_ms: the minimum age at which nodes delete history.
     authored: an author's chaos test, whose actors are then the clients.
     sites: whether the fault injection sites are enabled (`chaos.sim.buggify`).
-    newest_code_ms: when a cluster whose bundles date from release 0.2 gets its first bundle in the newest format
-    (`chaos.sim.older_code`).
+    protocol: the peer version that the new cluster requires. A lower one stands for an unfinished upgrade.
     bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
     aimed: faults that the steps of running mechanisms trigger (`chaos.sim.aimed`).
@@ -284,7 +281,7 @@ class Scenario:
     sites: bool = True
     erasures: bool = False
     uploads: bool = False
-    newest_code_ms: float | None = None
+    protocol: int = PROTOCOL_VERSION_MAX
     routers: int = 0
     work_counted: bool = False
     transfers: bool = False
@@ -412,12 +409,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
     source = streams.named("log budget")
     if source.random() < SMALL_LOGS:
         scenario = replace(scenario, limits=_with_log_budget(limits, source))
-    source = streams.named("older code")
-    if source.random() < OLDER_CODE_SHARE:
-        # A kiosk's asks may end in ways that need format 3, and searches need format 6.
-        known = tuple(work for work in scenario.work if work.space != "kiosk" and work.channel not in SEARCHED)
-        scenario = replace(scenario, newest_code_ms=source.uniform(50.0, SAFETY_MS * 0.8), work=known)
-    elif theme is not Theme.LEASES:
+    if theme is not Theme.LEASES:
         share = UPLOADS if archive is None else ARCHIVED_UPLOADS
         scenario = replace(scenario, uploads=streams.named("uploads").random() < share and not steady)
     if story is not None:
@@ -436,7 +428,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         scenario = replace(scenario, commits_timed=streams.named("commit latency/whether").random() < COMMITS_TIMED)
     if not scenario.power_cut:  # time does not advance on that node, so deferred work would never run
         scenario = replace(scenario, bounds=draw_bounds(streams))
-    if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows
+    if theme is not Theme.LEASES:
         flows = FlowWorkload(streams.named("errand documents"), clients).draw_errands()
         remains = WasmWorkload(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))

@@ -22,7 +22,6 @@ from chaos.sim.admin_calls import AdminCalls
 from cluster.errors import DocumentExists
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
-from cluster.shard.model.entries import RULES
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import verify
 from cluster.tools.transfer.exporting import export_space
@@ -71,8 +70,7 @@ class Transfers(Observer):
             raise Violation("transfers", f"the import must refuse only {TAKEN}, but refused {refused}")
         await self._export(target, numbers | {TAKEN: -1})
         self.world.marks["transfers"] += 1
-        if any(RULES[node.core.metadata.semantics].restores for node in self.world.running()):
-            await self._restore(target, numbers | {TAKEN: -1})
+        await self._restore(target, numbers | {TAKEN: -1})
 
     async def _restore(self, space: str, numbers: dict[str, int]) -> None:
         """Spoil some documents and put them back. One more document is created from the state of another."""

@@ -13,7 +13,6 @@ from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
 from chaos.sim import counted_work, overload, random_documents, renames, transfers, uploading, wasm_residue
 from chaos.sim.disasters import traffic
-from chaos.sim.older_code import as_of_0_2
 from chaos.sim.privacy import spaces as privacy_spaces
 from chaos.sim.world import SPACES, World
 from cluster.foundation.session.operations import Kind, Reply
@@ -34,7 +33,7 @@ def warm_up(world: World) -> None:
     for node in world.nodes.values():
         node.boot()
     shard_map = base64.b64encode(next(iter(world.nodes.values())).core.routing.map.encode()).decode()
-    steps = [("", Kind.CREATE, {"shard_map": shard_map, **world.placement.registry()})]
+    steps = [("", Kind.CREATE, {"shard_map": shard_map, "protocol": world.scenario.protocol, **world.placement.registry()})]
     spaces = world.spaces = _spaces(world)
     steps += [
         ("deploy", Kind.SEND, {"space": name, "bundle": base64.b64encode(bundle).decode()}) for name, bundle in spaces.items()
@@ -91,7 +90,4 @@ def _spaces(world: World) -> dict[str, bytes]:
         spaces[RANDOM_SPACE] = random_documents.bundle(world.streams.named("drawn/class"))
     if WASM_SPACES[0] in asked:
         spaces |= wasm_residue.spaces()
-    spaces |= world.divergences.spaces()
-    if world.scenario.newest_code_ms is None:
-        return spaces
-    return {name: world.watchers.bundle if name == "score" else as_of_0_2(bundle) for name, bundle in spaces.items()}
+    return spaces | world.divergences.spaces()

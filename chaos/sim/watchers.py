@@ -46,18 +46,7 @@ QUIET_MS = 6_000.0
 """Longer than `totals.FORGOTTEN_AFTER` housekeepings, as `chaos.sim.bounds` sets it."""
 IDLE = 20
 """The number of documents created during the quiet period, to keep the leaders active."""
-_QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores")
-
-
-def _questions(world: World) -> tuple[str, ...]:
-    return (*_QUESTIONS, *aggregates.SEARCHED) if world.scenario.newest_code_ms is None else _QUESTIONS
-
-
-def searchable(bundle: bytes) -> bytes:
-    """The same bundle with search indexes. The file lacks them, because some seeds deploy the file as release 0.2 would."""
-    index = b'    searched = measure.index("number", of="owner", words="text", disclose=True)\n'
-    index += b'    weighed = measure.index("number", of="owner", words="text", ranked=True, disclose=True)\n'
-    return decode(edited(bundle, lambda source: source + index)).restamped().encode()
+_QUESTIONS = ("Scores.ranked", "Scores.ranked", "Scores.own", "Scores", *aggregates.SEARCHED)
 
 
 def edited(bundle: bytes, edit: Callable[[bytes], bytes]) -> bytes:
@@ -91,7 +80,7 @@ class Watcher(SessionClient):
         elif self._pages and chance < 0.45:
             self._ask_for_another()
         elif len(self._pages) < 4:
-            self.open_page(self._source.choice(_questions(self.world)))
+            self.open_page(self._source.choice(_QUESTIONS))
 
     def open_page(self, name: str, asked: dict[str, Any] | None = None) -> None:
         """Open a watch. asked: the page to request; random by default."""
@@ -151,7 +140,7 @@ class Watchers(Observer):
     def begin(self) -> None:
         for watcher in self.all:
             watcher.start()
-            for name in dict.fromkeys(_questions(self.world)):
+            for name in dict.fromkeys(_QUESTIONS):
                 self.world.after(self._source.uniform(0.0, 500.0), "call", watcher.open_page, name)
             at_ms = 500.0
             while at_ms < SAFETY_MS:

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.documents.deploy.bundle import decode
-from cluster.documents.stored_formats.rules import GUEST_ACCESS
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle
 from cluster.foundation.text_files import json_of
 from cluster.shard.model.code.deployments import Space
@@ -94,8 +93,7 @@ class GuestSpaces:
     def _code_admits(self, code_hash: bytes) -> bool:
         found = self._served[code_hash]
         if found is None:
-            is_possible = self._metadata.current.bundle_format >= GUEST_ACCESS
-            found = self._served[code_hash] = is_possible and self._examine(code_hash)
+            found = self._served[code_hash] = self._examine(code_hash)
         return found
 
     def _examine(self, code_hash: bytes) -> bool:

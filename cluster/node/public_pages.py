@@ -14,7 +14,6 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from cluster.documents.stored_formats.rules import PUBLIC_PAGES
 from cluster.shard.model.metadata_cache import MetadataCache
 
 KNOWN_MAX: Final = 4_096
@@ -39,7 +38,7 @@ class PublicPages:
         A router learns of a deployment before it has the bundle. Meanwhile the previous code decides, so pages stay up.
         """
         known = self._metadata.find_space(space)
-        if known is None or self._metadata.current.bundle_format < PUBLIC_PAGES:
+        if known is None:
             return False
         served = [self._has_option(code_hash) for code_hash in known.served_codes]
         if None in served:

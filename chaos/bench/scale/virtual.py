@@ -33,6 +33,7 @@ from cluster.node.core.assembly import CoreDependencies, open_core
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.membership.gossip import DATA_PATH_FRESH_MS, GossipLiveness
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.raft.config import RaftConfig
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.shard.map.nodes import DIRECTORY_BYTES
@@ -197,7 +198,8 @@ class VirtualCluster:
         cores = [node.core for node in self.nodes.values()]
         self.run_until(lambda: all(core.clients.routes.is_led(SYSTEM_SHARD) for core in cores), "a leader of shard 0")
         shard_map = base64.b64encode(cores[0].routing.map.encode()).decode()
-        self.operate(Kind.CREATE, "", {"shard_map": shard_map, "nodes": [_registration(name, b"") for name in self.first]})
+        nodes = [_registration(name, b"") for name in self.first]
+        self.operate(Kind.CREATE, "", {"shard_map": shard_map, "nodes": nodes, "protocol": PROTOCOL_VERSION_MAX})
         while len(self.nodes) < size:
             self.join()
 

@@ -20,7 +20,6 @@ from chaos.sim.disasters.isolation_episodes import check_isolated
 from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.survivor_episodes import recover_with_padding
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.node.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.node.restore.catalog.catalog import read_catalog
 from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.names import BASES
@@ -139,7 +138,7 @@ def _unnumbered_timelines() -> Iterator[None]:
 async def _isolate_in_metadata(stage: EpisodeContext) -> tuple[str, int]:
     """Halt the first shard, and isolate the command through the system document. Return the command's key and number."""
     leader = await stage.leader(FIRST)
-    assert leader.core.metadata.current.protocol < HALTS_PROTOCOL_VERSION, "release 0.3 could have written this metadata"
+    assert not leader.core.metadata.current.next_shard, "only recoveries like those of release 0.3 have been recorded"
     number, replica = await stage.halt(FIRST), leader.core.replicas[FIRST]
     command = {"shard": FIRST, "index": replica.next_index, "offset": replica.health.suspected_offset, "reason": "it halts"}
     assert leader.membership is not None, "the node is running"

@@ -4,7 +4,7 @@ bootstrap.py          decides at startup whether to create, join or resume a clu
 new_cluster.py        derives a new cluster's ID and initial configuration from the settings
 stored_settings.py    compares the settings with the cluster in the data directory
 start_check.py        asks the peers whether this node may start
-initial_version.py    raises the log version of a new cluster
+required_version.py   sets the peer version that a cluster requires without an operator
 hosts.py              infers from their addresses which nodes share a host
 credentials.py        loads or obtains the credentials of a node in a secure cluster
 shared_secrets.py     the rules for distributing rotated secrets

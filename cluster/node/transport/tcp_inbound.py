@@ -33,6 +33,7 @@ from cluster.node.transport.peer_wire import (
     decode_opening,
     encode_opening,
     is_tls,
+    version_remedy,
 )
 from cluster.node.transport.tcp_local import HANDSHAKE_TIMEOUT_MS, LocalEnd, reason_of, tune
 
@@ -313,6 +314,9 @@ class Inbound(asyncio.Protocol):
         if refusal is Refusal.SETTINGS_DIFFER:
             self._write(encode_opening(Refused(refusal.value, self._local.settings)))
             self._fail(refusal, hello.node, self._local.describe_differences(hello.node, hello.settings))
+            return
+        if refusal is Refusal.VERSION_MISMATCH:
+            self._refuse(refusal, hello.node, version_remedy(hello.version_max))
             return
         if refusal is not None:
             self._refuse(refusal, hello.node, "" if self._local.proof is None else self._local.proof.describe(self.shown))

@@ -25,7 +25,6 @@ from cluster.shard.apply.run import Run, begin_incarnation
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
-from cluster.shard.model.entries import RULES
 from cluster.shard.model.metadata_cache import MetadataCache
 
 STATE_BYTES_MAX: Final = Settings().state_bytes_max
@@ -85,7 +84,7 @@ def check_order(
     code_hash = None
     if space:
         code_hash = next((each.code_hash for each in space.all_deployments if each.code_hash.hex() == order.code), None)
-    if code_hash is None or not RULES[metadata.semantics].imports:  # the requesting node verified both, so this one is lagging
+    if code_hash is None:  # the requesting node verified it, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
 
     order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))

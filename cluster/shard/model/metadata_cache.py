@@ -18,6 +18,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedComman
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.unlisted_code import UnlistedCode
+from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.model.settings import SettingsIndex
 from cluster.shard.model.usage import Usage
 
@@ -61,7 +62,7 @@ class MetadataCache:
     @property
     def semantics(self) -> int:
         """The log version for new entries."""
-        return self.current.semantics
+        return SEMANTICS
 
     @property
     def codes(self) -> frozenset[bytes]:

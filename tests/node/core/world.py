@@ -25,6 +25,7 @@ from cluster.node.core.assembly import CoreDependencies, open_core
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.raft.config import RaftConfig
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.map import nodes as registry
@@ -475,21 +476,25 @@ class World:
                 return False
         return True
 
-    def start(self, *keys: str) -> Client:
+    def start(self, *keys: str, protocol: int = PROTOCOL_VERSION_MAX) -> Client:
         """Elect leaders, create the system document, deploy the tally and create these. Returns a client at n1."""
-        client = self.bootstrap()
+        client = self.bootstrap(protocol)
         client.deploy("tally", BUNDLE)
         client.create(*keys)
         return client
 
-    def bootstrap(self) -> Client:
-        """Elect leaders, and create the system document. Returns a client at n1."""
+    def bootstrap(self, protocol: int = PROTOCOL_VERSION_MAX) -> Client:
+        """Elect leaders, and create the system document. Returns a client at n1.
+
+        protocol: the peer version that the cluster requires. A lower one stands for an unfinished upgrade.
+        """
         self.run_until(self.settled)
         client = self.client("n1")
         payload: dict[str, object] = {
             "shard_map": base64.b64encode(self.nodes[NodeId("n1")].core.routing.map.encode()).decode(),
             "nodes": [self.listed(name) for name in self.first] if self.registry else [],
             "replication_factor": self.replication_factor,
+            "protocol": protocol,
         }
         system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
         assert client.insist(Kind.CREATE, SYSTEM_KEY, "", payload, **system).failure is None

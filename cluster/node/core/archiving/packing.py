@@ -35,7 +35,7 @@ from cluster.shard.archive.packs import Pack, decode_pack, encode_pack
 from cluster.shard.archive_progress import last_before
 from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import RECORD_FORMAT, decode_head, decode_record, waiting_of
-from cluster.shard.model.entries import RULES
+from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.proposals.cold_storage import ColdStorageQueue, is_used
 from cluster.shard.replica import ShardReplica
@@ -167,7 +167,7 @@ class Packer:
         """Return a scan of the next shard that may have newly idle documents."""
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
-            self._queue = list(self._context.replicas) if RULES[self._context.metadata.semantics].offloads else []
+            self._queue = list(self._context.replicas)
         while self._queue:
             replica = self._context.replicas.get(self._queue.pop())
             search = None if replica is None else self._search_in(replica, now_ms)
@@ -246,7 +246,7 @@ class Packer:
         search.size = 0
         search.pack = name
         search.packed_ms = now_ms
-        upload = Upload(name, partial(encode_pack, self._cluster, self._context.metadata.semantics, name, pack))
+        upload = Upload(name, partial(encode_pack, self._cluster, SEMANTICS, name, pack))
         self._uploads.add(upload, lambda now_ms: self._read_back(search, name, pack))
 
     def _read_back(self, search: _Search, name: str, pack: Pack) -> None:

@@ -84,7 +84,6 @@ class TallyCoalescer:
     """A background task that coalesces local clients' tally increments into messages. Each tally has one message in flight."""
 
     def __init__(self, context: CoreContext, streams: Streams) -> None:
-        self._metadata = context.metadata
         self._cluster_time = context.cluster_time
         self._origin = f"{context.node} {context.liveness.generation}"
         self._streams = streams
@@ -145,10 +144,6 @@ class TallyCoalescer:
 
     def _merge(self, number: int, operation: Operation) -> None:
         """Add an increment to the newest sum of its tally."""
-        if not self._metadata.current.upgraded:
-            self._send_alone(number, operation)  # log version 1 has no sums
-            return
-
         try:
             amount = _amount_of(operation.payload).by
         except msgspec.DecodeError:

@@ -7,26 +7,13 @@ epoch is therefore raised regardless of which replica was outvoted.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, Name
-from cluster.shard.apply import heals, thaws
+from cluster.shard.apply import heals
 from cluster.shard.messages.divergence import Divergence, EvidenceReply
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
-from cluster.shard.model.entries import RULES, LogCommand
+from cluster.shard.model.entries import LogCommand
 from cluster.shard.replica import ShardReplica
-
-
-class EpochPlan(NamedTuple):
-    """The action that raises a diverged document's epoch before the document serves clients again. The default is no action.
-
-    heal: the command that raises the epoch.
-    freezes: whether to freeze the document instead, because the log version does not support `heal` commands. The epoch is then
-    raised when an operator thaws the document.
-    """
-
-    heal: LogCommand | None = None
-    freezes: bool = False
 
 
 def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply], right: bytes) -> bool:
@@ -40,23 +27,21 @@ def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply],
     return any(answer.chain == right and decode_head(answer.record).format == STUB_FORMAT for answer in answers)
 
 
-def plan_epoch(replica: ShardReplica, report: Divergence, answers: Iterable[EvidenceReply], right: bytes) -> EpochPlan:
-    """Plan the epoch change on the leader, which may itself be outvoted. Raises CodeMissing or StorageDamaged.
+def plan_heal(replica: ShardReplica, report: Divergence, answers: Iterable[EvidenceReply], right: bytes) -> LogCommand | None:
+    """Return the command that raises the epoch, if one is needed. Raises CodeMissing or StorageDamaged.
 
+    replica: the leader, which may itself be outvoted.
     right: the majority's chain.
     """
     if replica.id == SYSTEM_SHARD:
-        return EpochPlan()  # no client holds a position of the system document, and it must never freeze
+        return None  # no client holds a position of the system document, and it must never freeze
     live = replica.cache.get(*report.name)
     records = {answer.chain: answer.record for answer in answers} | {live.chain: live.record()}
-    body = records.pop(right)
-    majority = decode_record(body)
+    majority = decode_record(records.pop(right))
     # Include the report's epoch, because the diverged replica may be down or may have replayed the commands correctly since.
     disputed = max([report.epoch, *(decode_head(record).epoch for record in records.values())])
     if majority.epoch > disputed:
-        return EpochPlan()
-    if not RULES[replica.services.metadata.semantics].heals:
-        return EpochPlan(freezes=majority.runs and len(body) <= thaws.RECORD_BYTES_MAX)  # freeze only if a thaw is possible
+        return None
     since = f" since command {report.epoch}.{report.index}" if report.index else ""
     reason = f"replicas differed{since}; the majority is {', '.join(report.right)}"
-    return EpochPlan(heals.command(live.id, majority, max(disputed + 1, live.next_epoch), reason))
+    return heals.command(live.id, majority, max(disputed + 1, live.next_epoch), reason)

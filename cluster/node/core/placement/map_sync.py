@@ -17,7 +17,6 @@ from cluster.node.core.clients.streams import Streams
 from cluster.raft.messages import Configuration
 from cluster.router.routing import RoutingTable
 from cluster.shard.map.map import Placement, Split
-from cluster.shard.model.entries import RULES
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import DIVIDED_CHANNEL, OPERATOR, PLACE_CHANNEL, SPLIT_CHANNEL
 
@@ -48,10 +47,7 @@ class MapSync:
         if committed.outgoing or placements == known.replicas:
             return False  # only a learner changed, or the final configuration is still to come
 
-        if (
-            index > known.configured or RULES[replica.services.metadata.semantics].follows_recoveries
-        ):  # or it would have no effect yet
-            self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
+        self._propose(PLACE_CHANNEL, {"shard": replica.id, "configured": index, "replicas": placements}, now_ms)
         return True
 
     def report_split(self, split: Split, child: ShardReplica, now_ms: float) -> None:

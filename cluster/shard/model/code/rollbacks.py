@@ -9,7 +9,6 @@ import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,10 +17,7 @@ from cluster.documents.runtime import Program, Renames
 from cluster.documents.state.conversion import moved_fields
 from cluster.errors import InvalidRequest
 from cluster.shard.model.code.deployments import Deployment, Space
-from cluster.shard.model.code.routes import RenamesOf, codes_of, route_between
-
-_KEEPS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and would keep the values of {}"
-_REVERTS: Final = "after `moot node finish-upgrade`, a rollback undoes renames, and documents could revert"
+from cluster.shard.model.code.routes import codes_of, route_between
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,14 +28,12 @@ class RollbackEffects:
     fields_dropped: the fields whose values documents lose, by their names in the code that the documents leave.
     fields_reset: the fields of the earlier code that start again from their defaults, or get the value of another field.
     warnings: a warning for each field that more viewers may see, and for each policy that is no longer shared.
-    advice: what the operator can do to lose less, if anything.
     """
 
     returns: bool
     fields_dropped: tuple[str, ...] = ()
     fields_reset: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    advice: str = ""
 
 
 def rollback_target(space: Space) -> Deployment:
@@ -50,11 +44,10 @@ def rollback_target(space: Space) -> Deployment:
     return target
 
 
-def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoes_renames: bool) -> RollbackEffects:
+def predict_rollback(space: Space, program: Callable[[bytes], Program]) -> RollbackEffects:
     """Return the effects of rolling a space back now. Raises InvalidRequest, and the errors of `program`.
 
     program: looks up code by hash.
-    undoes_renames: see `Rules`.
     """
     target = rollback_target(space).code_hash
     codes = codes_of(space.all_deployments)
@@ -63,42 +56,32 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program], *, undoe
     def renames_of(before: bytes, after: bytes) -> Renames:
         return route_between(codes, before, after).renames(program)
 
-    def logged_for(before: bytes, after: bytes) -> Renames:
-        if not undoes_renames:
-            return {}
-        return renames_of(before, after)
+    def reverts(code: bytes) -> bool:
+        return goes_back(program(code), program(target), renames_of(code, target))
 
-    def reverts(code: bytes, renames: RenamesOf) -> bool:
-        return goes_back(program(code), program(target), renames(code, target))
-
-    returns = reverts(space.code_hash, logged_for)
+    returns = reverts(space.code_hash)
     reverting = []
     if returns:
-        reverting = [code for code in _withdrawn_codes(space) if reverts(code, logged_for)]
+        reverting = [code for code in _withdrawn_codes(space) if reverts(code)]
     upgrades = [*((code, target) for code in reverting), *_skipped_upgrades(space)]
 
-    def not_undone(code: bytes, renames: Renames) -> list[tuple[str, str]]:
-        undone = moved_fields(logged_for(code, target))
+    def not_undone(code: bytes) -> list[tuple[str, str]]:
+        undone = moved_fields(renames_of(code, target))
+        renames = route_between(codes, code, target).all_renames(program)
         return [each for each in moved_fields(renames) if each not in undone]
 
-    missed = [each for code in reverting for each in not_undone(code, route_between(codes, code, target).all_renames(program))]
+    missed = [each for code in reverting for each in not_undone(code)]
     renamed = [old for _, old in missed if old]
-    avoidable = _distinct(old for code in reverting for _, old in not_undone(code, renames_of(code, target)) if old)
 
     dropped: list[str] = []
     warnings = policies_withdrawn(program(space.code_hash), program(target))
     for before, after in upgrades:
-        dropped += fields_dropped(program(before), program(after), logged_for(before, after))
-        warnings += audiences_grown(program(before), program(after), logged_for(before, after))
-    reset = [name for code in reverting for name in fields_reset(program(code), program(target), logged_for(code, target))]
+        dropped += fields_dropped(program(before), program(after), renames_of(before, after))
+        warnings += audiences_grown(program(before), program(after), renames_of(before, after))
+    reset = [name for code in reverting for name in fields_reset(program(code), program(target), renames_of(code, target))]
     reset += [new for new, _ in missed]
 
-    advice = ""
-    if not returns and reverts(space.code_hash, renames_of):
-        advice = _REVERTS
-    elif avoidable:
-        advice = _KEEPS.format(", ".join(avoidable))
-    return RollbackEffects(returns, _distinct([*dropped, *renamed]), _distinct(reset), _distinct(warnings), advice)
+    return RollbackEffects(returns, _distinct([*dropped, *renamed]), _distinct(reset), _distinct(warnings))
 
 
 def _withdrawn_codes(space: Space) -> list[bytes]:
