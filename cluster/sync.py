@@ -274,8 +274,7 @@ class Client(BlockingClient[asynchronous.Client]):
 
     def refuse(self, space: str, key: str, ask: str, reason: str, *, idempotency_key: str | bytes | None = None) -> Answer:
         """Close an ask without answering it, and return the handler's result. The handler receives an empty Maybe, with the
-        reason (1 to 1,000 characters) in `ctx.refused`. Raises the same errors as `answer`, and InvalidPayload if the
-        document's code was deployed with a release before 0.3.
+        reason (1 to 1,000 characters) in `ctx.refused`. Raises the same errors as `answer`.
         """
         return self._wait(self._inner.refuse(space, key, ask, reason, idempotency_key=idempotency_key))
 

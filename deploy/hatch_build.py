@@ -1,9 +1,8 @@
 """The Hatch build hook for the wheels. The installed package is named `moot`, because `cluster` is taken on PyPI.
 
 The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites only imports and string literals that are exactly
-a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
-(`cluster.foundation.import_alias`) that keeps `import cluster` working. `DEVELOPER_TOOLS` are left out. The .proto files
-are copied to `moot/proto`.
+a module name, so line numbers match the repository. `DEVELOPER_TOOLS` are left out. The .proto files are copied to
+`moot/proto`.
 
 The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports. Its sdist cannot
 refer to the repository, so it contains the same renamed modules and a pyproject.toml that needs no hook.
@@ -40,7 +39,7 @@ SDIST_TABLES: Final = """\
 path = "moot/__init__.py"
 
 [tool.hatch.build]
-only-include = ["moot", "cluster.py"]
+only-include = ["moot"]
 """
 
 
@@ -83,7 +82,6 @@ def write_package(target: Path, only: Collection[str]) -> None:
                 else:
                     shutil.copyfile(path, place)
     shutil.copytree(ROOT / "proto" / "cluster", target / "moot" / "proto" / "cluster")
-    (target / "cluster.py").write_text(renamed((ROOT / "deploy" / "checkout" / "moot.py").read_text("utf-8"), modules), "utf-8")
 
 
 def is_left_out(path: Path) -> bool:

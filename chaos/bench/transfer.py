@@ -19,6 +19,7 @@ import psutil
 from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s, machine
 from chaos.live.processes import LiveCluster
 from cluster.documents.deploy.bundle import from_source
+from cluster.foundation.import_alias import PACKAGE
 
 SAMPLE_S: Final = 0.05
 MIB: Final = 1024 * 1024
@@ -76,7 +77,7 @@ def _digest(rows: Iterable[dict[str, Any]]) -> int:
 def _measure(live: LiveCluster, verb: str, space: str, path: Path, count: int) -> dict[str, Any]:
     """Run one command. Memory is sampled, because the peak that the kernel reports for a child includes its parent's."""
     nodes = [live.process(node) for node in live.nodes]
-    command = [sys.executable, "-m", "cluster", "space", verb, space, str(path), "--address", live.addresses[0]]
+    command = [sys.executable, "-m", PACKAGE, "space", verb, space, str(path), "--address", live.addresses[0]]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MOOT_")}
     environment["PYTHONPATH"] = str(Path(__file__).parents[2])
     log = path.with_suffix(".log")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
+from cluster.foundation.import_alias import PACKAGE
 from cluster.ids import is_router
 from cluster.node.core.placement.callers import CallerSampler
 from cluster.shard.accounting.traces import Traces
@@ -63,7 +64,7 @@ def holder_of(root: object, names: Set[str]) -> str:
         for each in (*value, *value.values()) if isinstance(value, dict) else gc.get_referents(value):
             if type(each) is str and each in names:
                 return owner
-            own = type(each).__module__.startswith("cluster.")
+            own = type(each).__module__.startswith(f"{PACKAGE}.")
             if id(each) not in seen and (own or isinstance(each, _CONTAINERS)) and not isinstance(each, _SKIPPED):
                 seen.add(id(each))
                 pending.append((each, type(each).__name__ if own else owner))

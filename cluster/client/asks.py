@@ -13,8 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from datetime import UTC, datetime, timedelta
-from functools import partial
-from typing import Any, Final, overload
+from typing import Any, Final
 
 import msgspec
 
@@ -70,15 +69,7 @@ class Ask:
         "traceparent",
     )
 
-    @overload
-    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Reply, finish: Callable[[Ask, int], None]) -> None: ...
-
-    @overload  # releases 0.1 and 0.2
-    def __init__(self, leased: wire.LeasedAsk, answer: Reply, finish: Callable[[Ask], None]) -> None: ...
-
-    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Any = ..., finish: Any = ...) -> None:  # type: ignore[misc]
-        if refuse is ... or finish is ...:
-            refuse, finish = _cannot_refuse, partial(_finish_later, refuse if finish is ... else finish)
+    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Reply, finish: Callable[[Ask, int], None]) -> None:
         self.document = DocumentId(leased.document.space, leased.document.key)
         self.id = leased.ask
         self.request: Any = _decode(leased.request)
@@ -91,8 +82,8 @@ class Ask:
         self._lost = leased.lost
         self._interrupted = leased.interrupted
         self._answer = answer
-        self._refuse: Reply = refuse
-        self._finish: Callable[[Ask, int], None] = finish
+        self._refuse = refuse
+        self._finish = finish
 
     async def answer(self, value: Any) -> bool:
         """Answer the ask. Returns False if it was already answered or has expired.
@@ -131,27 +122,7 @@ class Ask:
 class Asks:
     """A stream of the asks in one space, for use with `async for`. It ends when the client closes or the loop exits."""
 
-    @overload
     def __init__(
-        self,
-        connection: Connection,
-        answer: Reply,
-        refuse: Reply,
-        space: str,
-        take: int,
-        lease: timedelta,
-        undoes: bool = False,
-    ) -> None: ...
-
-    @overload  # releases 0.1 and 0.2
-    def __init__(self, connection: Connection, answer: Reply, space: str, take: int, lease: timedelta) -> None: ...
-
-    def __init__(self, connection: Connection, answer: Reply, *args: Any, **kwargs: Any) -> None:
-        if "refuse" not in kwargs and (not args or isinstance(args[0], str)):
-            args = (_cannot_refuse, *args)
-        self._initialize(connection, answer, *args, **kwargs)
-
-    def _initialize(
         self,
         connection: Connection,
         answer: Reply,
@@ -172,18 +143,14 @@ class Asks:
         self._opening.open.lease_ms = lease // timedelta(milliseconds=1)
 
         self._finished: list[tuple[Ask, int]] = []  # each with its redelivery delay in milliseconds
-        self._postpones = False  # whether the gateway supports delays; if not, the client holds the ask meanwhile
         self._newer_token = ""
         self._news = asyncio.Event()
-        self._confirms_starts = False
+        self._is_open = False
         self._starting: list[Ask] = []
         self._unconfirmed: dict[str, asyncio.Event] = {}
 
     def _finish(self, ask: Ask, after_ms: int) -> None:
         self._connection.check_use()
-        if after_ms and not self._postpones:
-            asyncio.get_running_loop().call_later(after_ms / 1000, self._finish, ask, 0)
-            return
         self._finished.append((ask, after_ms))
         self._news.set()
 
@@ -192,7 +159,7 @@ class Asks:
 
         Returns when the gateway has confirmed it or the stream has ended. Another task must be iterating.
         """
-        if self._confirms_starts:
+        if self._is_open:
             self._starting.append(ask)
             self._news.set()
             await self._unconfirmed.setdefault(ask.id, asyncio.Event()).wait()
@@ -237,7 +204,6 @@ class Asks:
         """Yield the asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
         self._finished = []
         self._newer_token = ""
-        self._postpones = False
         call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
         tasks: list[asyncio.Task[None]] = []
 
@@ -252,15 +218,14 @@ class Asks:
                 if response is None:
                     raise Unavailable("the stream ended")
 
-                self._postpones = self._postpones or response.postpones
-                self._confirms_starts = self._confirms_starts or response.confirms_starts
-                self._confirm(response.confirmed)
-                if response.answers_probes:
+                if not self._is_open:
+                    self._is_open = True
                     tasks.append(asyncio.ensure_future(monitor(call, lambda: call.write_nowait(wire.WorkRequest(probe=True)))))
+                self._confirm(response.confirmed)
                 for leased in response.asks:
                     yield Ask(leased, self._answer, self._refuse, self._finish)
         finally:
-            self._confirms_starts = False
+            self._is_open = False
             self._starting = []
             self._confirm(list(self._unconfirmed))
             self._connection.renewal.further.discard(self._on_token_renewed)
@@ -292,15 +257,3 @@ def reference_to(ask: Ask, after_ms: int = 0) -> wire.AskReference:
     """Return the reference to an ask in a `WorkRequest`."""
     document = wire.Document(space=ask.document.space, key=ask.document.key)
     return wire.AskReference(document=document, ask=ask.id, after_ms=after_ms)
-
-
-async def _cannot_refuse(space: str, key: str, ask: str, reason: str) -> None:
-    raise TypeError("this ask was constructed without `refuse`: use `Client.asks` or `Client.refuse`")
-
-
-def _finish_later(finish: Callable[[Ask], None], ask: Ask, after_ms: int) -> None:
-    """Add a redelivery delay to a callback that takes none."""
-    if after_ms:
-        asyncio.get_running_loop().call_later(after_ms / 1000, finish, ask)
-    else:
-        finish(ask)

@@ -20,9 +20,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any
 
 from cluster.client.connection.loop_affinity import LoopAffinity
 from cluster.client.local_text import LocalText, Splice
@@ -49,7 +48,6 @@ class TextEditor:
     raises that error. A new epoch of the document stops the editor with PositionRewound. `draft` still holds the local text.
     """
 
-    @overload
     def __init__(
         self,
         document: Document,
@@ -57,38 +55,13 @@ class TextEditor:
         send_pinned: SendPinned,
         parameters: Mapping[str, Any],
         on_change: OnChange | None,
-    ) -> None: ...
-
-    @overload  # release 0.3
-    def __init__(
-        self, document: Document, path: Sequence[str], channel: str, parameters: Mapping[str, Any], on_change: OnChange | None
-    ) -> None: ...
-
-    @overload  # releases 0.1 and 0.2
-    def __init__(self, document: Document, field: str, channel: str, on_change: OnChange | None) -> None: ...
-
-    def __init__(  # type: ignore[misc]  # the overloads give different names to the same positions
-        self,
-        document: Document,
-        path: Any = None,
-        channel: Any = None,
-        parameters: Any = None,
-        on_change: Any = None,
-        *,
-        field: str | None = None,
-        send_pinned: SendPinned | None = None,
     ) -> None:
-        if field is not None or isinstance(path, str):
-            path, parameters, on_change = [field or path], {}, on_change or parameters
-        if isinstance(channel, str):
-            send_pinned = partial(_send_unpinned, document, channel)
-
         self._document = document
-        self._path: Sequence[str] = path
+        self._path = path
         self._pointer = pointer(path)
-        self._send_pinned: SendPinned = send_pinned or channel
-        self._parameters: Mapping[str, Any] = parameters
-        self._on_change: OnChange | None = on_change
+        self._send_pinned = send_pinned
+        self._parameters = parameters
+        self._on_change = on_change
 
         self._local: LocalText | None = None
         self._epoch = 0
@@ -250,7 +223,3 @@ class TextEditor:
             else:
                 self._show(local.answered(answer.position.index))
             self._moved.set()
-
-
-async def _send_unpinned(document: Document, channel: str, edit: dict[str, Any], epoch: int) -> Answer:
-    return await document.send(channel, edit)

@@ -29,8 +29,8 @@ from cluster.foundation.session.operations import Failure
 
 NO_REFUSALS: Final[Mapping[str, type[Exception]]] = {}
 _DETAILS_METADATA: Final = "grpc-status-details-bin"
-_UNKNOWN_METHOD: Final = ("unknown gRPC method", "there is no such method", "Method not found!")
-"""How nodes of this and earlier releases reject an unknown method, for which they send no ErrorInfo."""
+_UNKNOWN_METHOD: Final = "unknown gRPC method"
+"""How a node rejects an unknown method, for which it sends no ErrorInfo."""
 
 
 class TypedRefusal(Exception):
@@ -83,7 +83,7 @@ def error_of_rpc(error: RpcError) -> ClusterError:
         return session_error_of(failure)
     code = error.code
     text = error.details or error.code.name
-    if code is StatusCode.UNIMPLEMENTED and text in _UNKNOWN_METHOD:
+    if code is StatusCode.UNIMPLEMENTED and text == _UNKNOWN_METHOD:
         return RejectedError(f"the server does not implement this call: {text}", requires="upgrade")
     if code is StatusCode.DEADLINE_EXCEEDED:
         return OutcomeUnknown("the deadline expired before a response arrived")

@@ -199,17 +199,3 @@ class Watch:
         if not self.arrivals.closed:
             self._close()
             self.arrivals.close()
-
-    # Releases 0.1 and 0.2 exported the following methods.
-
-    def put(self, delta: Delta) -> None:
-        """For the connection: buffer a delta."""
-        self.arrivals.put(delta)
-
-    def refuse(self, version: int, failure: Failure) -> None:
-        """For the connection: record that the document rejected this version of the arguments."""
-        self.arrivals.refuse(version, failure)
-
-    def end(self, failure: Failure) -> None:
-        """For the connection: record that the watch has failed permanently."""
-        self.arrivals.end(failure)

@@ -31,7 +31,7 @@ class Refusal(HandlerRefused):
 class RefusedEdit(Refusal, StaleEdit):
     """The client-side form of `StaleEdit`, a built-in refusal that the author does not have to declare.
 
-    It is also a `Refusal`, for compatibility with release 0.2.
+    It is also a `Refusal`, because `moot-client` alone does not export `StaleEdit`.
 
     index: the document index of the current text, as in `StaleEdit`. It is 0 if the text was too long to include in the
     response to a unary gRPC call.

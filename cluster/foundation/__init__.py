@@ -24,5 +24,5 @@ sized_cache.py          an LRU cache that is bounded in bytes
 frozen_heap.py          frees retired reference cycles without a full garbage collection
 empty.py                shared empty containers
 python_support.py       the Python versions that run nodes and documents
-import_alias.py         makes the package importable as both `moot` and `cluster`
+import_alias.py         the package's name, and the alias `moot` for a checkout
 """

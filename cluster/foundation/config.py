@@ -320,13 +320,6 @@ class NodeConfig:
         default=0,
         kw_only=True,
     )
-    grpc_server: str = _setting(
-        MAY_DIFFER,
-        Choice(("http2", "grpcio")),
-        "This setting has no effect, because a single server handles both gRPC and HTTP.",
-        default="http2",
-        kw_only=True,
-    )
     peer_port: int = _setting(
         MAY_DIFFER,
         _PORT,

@@ -1,9 +1,7 @@
-"""An import alias that makes this package available as both `moot` and `cluster`.
+"""The name of this package, and an import alias that makes a checkout available as `moot` too.
 
-The real name is `moot` when the package is installed, and `cluster` in a checkout. Both names resolve to the same module
-objects, so a class is identical under either name. In a checkout, `deploy/checkout/moot.py` calls `serve_as`. In an
-installation, `cluster.py` does, which deploy/hatch_build.py generates. An unrelated package named `cluster` takes precedence
-over that file, without affecting `moot`.
+The real name is `moot` when the package is installed, and `cluster` in a checkout, where `deploy/checkout/moot.py` calls
+`serve_as`. Both names then resolve to the same module objects, so a class is identical under either name.
 """
 
 from __future__ import annotations

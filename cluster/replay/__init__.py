@@ -17,8 +17,6 @@ what_if.py          replays a history in which one command has a different paylo
 altered_values.py   generates a different value of the same type, to substitute for a secret
 redacted_export.py  a redacted export that contains only one principal's final view
 
-other_values.py, regained.py and seen.py keep the import paths of earlier releases working.
-
 Invariant: this package has no side effects outside memory.
 """
 

@@ -1,4 +1,4 @@
-"""An alias that makes the package importable as both `moot` and `cluster`. See `cluster.foundation.import_alias`."""
+"""An alias that makes the package `cluster` of a checkout importable as `moot`. See `cluster.foundation.import_alias`."""
 
 from typing import TYPE_CHECKING
 

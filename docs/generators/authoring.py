@@ -92,8 +92,6 @@ _GUIDES: Final = {
     "Response": "web.md",
 }
 """The guide that explains a name or member."""
-_SUPERSEDED: Final = {"verify.concludes_parting", "verify.deleted", "verify.repaired"}
-"""The functions of `moot.replay` that only programs of earlier releases call."""
 _WIDTH: Final = 160
 _RECEIVERS: Final[dict[str, str]] = {
     "Command": "ctx",
@@ -234,7 +232,7 @@ def _replay_functions() -> Iterator[str]:
         module = import_module(f"{replay.__name__}.{path}")
         for name in module.__all__:
             value = getattr(module, name)
-            if (inspect.isfunction(value) or inspect.isclass(value)) and f"{path}.{name}" not in _SUPERSEDED:
+            if inspect.isfunction(value) or inspect.isclass(value):
                 yield f"| `moot.replay.{path}` | `{name}` | {cell(described(value)[:1])} |"
 
 

@@ -93,7 +93,6 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Logs, tests and measurements": (
         "log_level",
         "log_format",
-        "grpc_server",
         "chaos",
         "checkpoints",
         "poison_hook",

@@ -93,10 +93,10 @@ def test_nothing_in_the_wheel_imports_a_developer_tool() -> None:
     assert {module: names & tools for module, names in used.items() if names & tools} == {}
 
 
-def test_the_wheel_contains_only_the_package_and_its_alias(wheel: Path) -> None:
+def test_the_wheel_contains_only_the_package(wheel: Path) -> None:
     roots = sorted({name.partition("/")[0] for name in wheel_names(wheel)})
-    assert [root for root in roots if not root.endswith(".dist-info")] == ["cluster.py", "moot"]
-    assert len(roots) == 3
+    assert [root for root in roots if not root.endswith(".dist-info")] == ["moot"]
+    assert len(roots) == 2
 
 
 def run(folder: Path, *arguments: str) -> str:
@@ -108,18 +108,33 @@ def run(folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
-def test_both_names_give_the_same_objects(installed: Path) -> None:
-    program = """
-        import moot, cluster.client, moot.client, cluster.errors
-        from cluster import Document
-        from moot.errors import Unavailable
-        assert moot.__file__.startswith(FOLDER), moot.__file__
-        assert cluster is moot and Document is moot.Document and cluster.client is moot.client
-        assert cluster.client.__spec__.name == "moot.client" and cluster.errors.Unavailable is Unavailable
-        from moot.harness.sim import world
-        assert "chaos" not in sys.modules
+def test_the_wheel_loads_documents_that_import_from_cluster(installed: Path, tmp_path: Path) -> None:
+    """Stored bundles do. The checkout's package of that name is hidden, as it is from users."""
+    source = """
+        from cluster import anyone
+        from cluster.ai.chat_document import ChatDocument
+
+        class Talk(ChatDocument):
+            gate = anyone
     """
-    run(installed, "-c", f"import sys; FOLDER = {str(installed)!r}\n" + textwrap.dedent(program))
+    (tmp_path / "talk.py").write_text(textwrap.dedent(source))
+    program = """
+        import sys
+        sys.modules["cluster"] = sys.modules["chaos"] = None
+        import moot
+        from moot.harness.sim import world
+        from moot.simulate import load
+        print(moot.__file__, load(sys.argv[1]).simulate().replay().equal)
+    """
+    printed = run(installed, "-c", textwrap.dedent(program), str(tmp_path / "talk.py"))
+    assert printed == f"{installed / 'moot' / '__init__.py'} True\n"
+
+
+def test_no_module_is_run_or_imported_by_a_name_that_the_build_leaves_unchanged() -> None:
+    """Such code must use `import_alias.PACKAGE`."""
+    unchanged = re.compile(r'"-m",\s+"(cluster|chaos)"|(import_module|files)\((f"(cluster|chaos)\.|"(cluster|chaos)")')
+    paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if not is_tool(path)]
+    assert [path for path in paths if unchanged.search(path.read_text())] == []
 
 
 def test_every_command_loads(installed: Path) -> None:
@@ -135,16 +150,15 @@ def test_every_command_loads(installed: Path) -> None:
     assert {"sim", "up"} <= set(run(installed, "-c", textwrap.dedent(program)).split())
 
 
-@pytest.mark.parametrize("package", ["moot", "cluster"])
-def test_the_released_command_writes_the_npm_package(installed: Path, package: str, tmp_path: Path) -> None:
-    run(installed, "-m", f"{package}.gateway.npm_package", str(tmp_path / "client"))
+def test_the_wheel_writes_the_npm_package(installed: Path, tmp_path: Path) -> None:
+    run(installed, "-m", "moot", "npm-package", str(tmp_path / "client"))
     files = json.loads((tmp_path / "client" / "package.json").read_text())["files"]
     assert "moot.js" in files
     assert [file for file in files if not (tmp_path / "client" / file).is_file()] == []
 
 
 def test_an_installed_moot_works_beside_the_package_that_is_called_cluster(installed: Path) -> None:
-    """PyPI has one, and its folder comes before our file of that name."""
+    """PyPI has one."""
     command = [
         sys.executable,
         "-m",

@@ -16,7 +16,7 @@ from tests.cli.operated_node import operated_node
 
 pytestmark = pytest.mark.slow
 
-CODE = """# moot: edition = "0.7"
+CODE = """
 from moot import Command, Document, Principal, Refused, field, on, read
 
 class Room(Document, on_missing="create"):

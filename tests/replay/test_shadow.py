@@ -440,7 +440,7 @@ def test_a_changed_contribution_to_an_aggregate_is_reported() -> None:
     assert told(Lived(TOTALS).under(TOTALS.replace("100", "200"))) == [("1.1", "aggregate", "pages", "100", "200")]
 
 
-LOBBY = """# moot: edition = "0.8"
+LOBBY = """
 from moot import Command, Document, Identity, anyone, field, on
 
 class Lobby(Document, version=1):

@@ -15,7 +15,6 @@ from cluster.v1 import documents_pb2 as wire
 from tests.leaks.check import running
 from tests.router.http.exchanges import watching
 from tests.router.http_serving import NOW_MS, TIMEOUT_S, Browser, MemoryBackend
-from tests.router.serving import SESSION, serving
 from tests.router.shared_port import SOURCE, over_http2
 
 
@@ -101,13 +100,6 @@ async def test_the_first_connections_are_closed_when_the_gateway_stops() -> None
 async def test_a_port_in_use_is_an_error_with_the_address_and_reason(browser: Browser) -> None:
     with pytest.raises(Unavailable, match=f"127.0.0.1:{browser.port}: .*address already in use"):
         await Gateway(browser.backend, port=browser.port).start()
-
-
-async def test_a_program_can_choose_the_grpcio_server() -> None:
-    async with serving(grpc_server="grpcio") as caller:
-        call = caller.stream()
-        await call.write(wire.SessionRequest(open=wire.Open(session=SESSION)))
-        assert (await call.read()).HasField("opened")
 
 
 async def test_a_gateway_listens_on_its_main_and_additional_addresses(caplog: pytest.LogCaptureFixture) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from datetime import timedelta
 
 import pytest
@@ -12,7 +11,6 @@ from cluster.shard.indexes import indexer
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads import outdated, totals
 from cluster.simulate import Simulation
-from cluster.simulate.kit import TestKit
 from tests.simulate.conftest import Define
 
 GAMES = """
@@ -260,16 +258,3 @@ def test_idle_documents_get_the_code_of_a_new_aggregate(define: Define, monkeypa
     found = game.aggregate(after.Board, by="ann@acme")
     assert (found.complete, found.documents, found.left_out) == (True, 8, 0)
     assert found.value["points"] == 8
-
-
-def test_the_kit_returns_only_the_value_of_an_aggregate_unless_asked_for_the_whole_result(define: Define) -> None:
-    kit = TestKit(define(GAMES + ROWS).Game)
-
-    def ask(do, **request):
-        return json.loads(kit.answer(json.dumps({"do": do, "who": "ann@acme", **request}).encode()))["ok"]
-
-    ask("simulate")
-    value = ask("aggregate", name="Board")
-    assert value["games"] == 0
-    assert ask("aggregate", name="Board", whole=True)["value"] == value
-    assert ask("find", name="Board.all") == {"rows": [], "next": ""}

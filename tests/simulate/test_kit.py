@@ -109,7 +109,7 @@ def test_all_documents_are_measured_and_listed(tmp_path: Path) -> None:
     (tmp_path / "one.py").write_text(f'# moot: edition = "0.5"\n{imports}\n{one}\n{both}\n')
     kit = TestKit(load(tmp_path / "one.py"))
     ask(kit, "beside", of=ask(kit, "simulate", key="a")["ok"], key="b")
-    assert ask(kit, "aggregate", who=ANN, name="All") == {"ok": {"sum": 2}}
+    assert ask(kit, "aggregate", who=ANN, name="All", whole=True)["ok"]["value"] == {"sum": 2}, "as the package of 0.8.0 asks"
     first = ask(kit, "find", who=ANN, name="All.listed", args={"limit": 1})["ok"]
     second = ask(kit, "find", who=ANN, name="All.listed", args={"after": first["next"]})["ok"]
     assert [row["document"] for row in first["rows"] + second["rows"]] == ["a", "b"]

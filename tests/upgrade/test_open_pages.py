@@ -54,7 +54,7 @@ async def open_pages(live, folder):
     """Run the script against the routers, and yield a function that makes it check its pages. On exit, it checks the data."""
     folder.mkdir()
     shutil.copy(SCRIPT, chat_project(folder))
-    write_client = [sys.executable, "-m", "cluster.tools.projects.npm_package", folder / "node_modules/earlier-client"]
+    write_client = [sys.executable, "-m", "cluster", "npm-package", folder / "node_modules/earlier-client"]
     await asyncio.to_thread(subprocess.run, write_client, cwd=live.earlier, check=True)
     issued = await live.ask(live.nodes[0], "CreateToken", principal="ann@acme", duration_ms=60_000)
     site = {"url": [f"https://{each.address}" for each in live.local.routers], "ca": issued.authority, "tokens": live.tokens}

@@ -29,7 +29,7 @@ RUN_MIN: Final = 4
 
 
 def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
-    """Encode a session frame. `runs` indicates whether the gateway accepts runs of messages."""
+    """Encode a session frame. With `runs`, consecutive messages to one document are batched."""
     request = wire.SessionRequest()
     if frame.session:
         request.open.session = frame.session

@@ -622,7 +622,7 @@ class Connection:
                 await call.write(hello)
 
             self._begin_stream(line, call, first.opened, hello.open.session)
-            tasks.append(asyncio.ensure_future(self._write(call, runs=first.opened.takes_runs)))
+            tasks.append(asyncio.ensure_future(self._write(call)))
             if isinstance(call, StreamCall):  # a shared stream monitors itself
                 tasks.append(asyncio.ensure_future(monitor(call, partial(call.write_nowait, SESSION_PROBE))))
             await self._second.let_go()
@@ -662,7 +662,7 @@ class Connection:
         self._pulse = self._pulses.of(line.address, opened.gateways)
 
         self._line = line
-        line.note_opened(opened)
+        line.note_opened()
         self._call = call
         self.address = line.address
         self._frames = []
@@ -694,7 +694,7 @@ class Connection:
         """Whether an address that the cluster advertised leads to a different cluster, as can happen when the client uses a
         tunnel.
 
-        cluster: the cluster ID that the gateway at that address reported; empty for older releases.
+        cluster: the cluster ID that the gateway at that address reported; empty if it knows none.
         """
         known = self.lines.cluster
         if self._gateways.is_given(address) or not known:
@@ -736,7 +736,7 @@ class Connection:
                 self._redirects.go_on(goaway.gateways, address, "this gateway serves more clients than others")
         return Unavailable("the stream ended: OK")
 
-    async def _write(self, call: SessionCall, *, runs: bool) -> None:
+    async def _write(self, call: SessionCall) -> None:
         while True:
             await self._wanted.wait()
             self._wanted.clear()
@@ -754,7 +754,7 @@ class Connection:
                     frames = self._frames
                     self._frames = []
                     for frame in frames:
-                        request = encode_frame(frame, runs=runs)
+                        request = encode_frame(frame, runs=True)
                         if self._pacer is not None:
                             await self._pacer.admit(self._session, frame, request.ByteSize())
                         await call.write(request)

@@ -25,7 +25,7 @@ BYTES_PER_CHECK: Final = 10_000
 """The assumed rate of a very slow network, on which the probe waits behind earlier requests."""
 
 SESSION_PROBE: Final = wire.SessionRequest(operations=[wire.Operation(unwatch=wire.Unwatch())])
-"""Closes the watch with ID 0, which never exists. Gateways of every release acknowledge that themselves."""
+"""Closes the watch with ID 0, which never exists. The gateway itself acknowledges that."""
 _SILENT: Final = Outcome(StatusCode.UNAVAILABLE, "the gateway has stopped responding")
 
 

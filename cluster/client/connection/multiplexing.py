@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.client.connection.codec import decode_error
 from cluster.client.connection.heartbeat import SESSION_PROBE, monitor
 from cluster.client.connection.slow_start import SlowStart
 from cluster.client.credentials import Metadata
-from cluster.errors import Applied, Unavailable
+from cluster.errors import Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
 from cluster.foundation.session.failures import error_of
 from cluster.v1 import documents_pb2 as wire
@@ -27,13 +26,9 @@ WAITING_BYTES_MAX: Final = 1024 * 1024
 
 
 class SharedStream:
-    """A gRPC stream that carries the sessions of several users, and closes when the last one leaves.
+    """A gRPC stream that carries the sessions of several users, and closes when the last one leaves."""
 
-    refused: called if the gateway ends the stream without ever responding.
-    """
-
-    def __init__(self, channel: Http2Channel, refused: Callable[[], None]) -> None:
-        self._refused = refused
+    def __init__(self, channel: Http2Channel) -> None:
         self.call = channel.stream(SESSIONS_METHOD, bytes, wire.SessionsResponse.FromString)
         self._users: dict[int, UserCall] = {}
         self.pacer = SlowStart()
@@ -123,10 +118,6 @@ class SharedStream:
             end = response
         except Exception as error:  # a transport error
             end = error
-        if not has_received:
-            # A proxy may have routed this stream to an older gateway than the one that advertised multiplexing.
-            self._refused()
-            end = Unavailable("the gateway did not accept the multiplexed stream", applied=Applied.UNKNOWN)
         users = self._users
         self._users = {}
         for user in users.values():

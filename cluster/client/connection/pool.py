@@ -1,7 +1,7 @@
 """A client's pool of HTTP/2 connections, shared by the sessions of all its users.
 
-The users on a connection are multiplexed over one stream, except with gateways of release 0.2, where each needs its own. Either
-way, a connection carries a limited number of users, so a client with thousands opens several, spread across gateways.
+The users on a connection are multiplexed over one stream. A connection carries a limited number of users, so a client with
+thousands opens several, spread across gateways.
 
 A failed connection accepts no new streams, because gRPC's reconnect backoff would take longer than a failover. It is closed
 when its last stream ends.
@@ -47,7 +47,7 @@ class PooledConnection:
     failed: whether the connection has failed, and therefore accepts no new streams.
     """
 
-    __slots__ = ("_answered", "_is_asked", "_shared", "_takes_users", "address", "channel", "failed", "serves", "streams")
+    __slots__ = ("_answered", "_is_asked", "_shared", "address", "channel", "failed", "serves", "streams")
 
     def __init__(self, address: str, channel: Http2Channel) -> None:
         self.address = address
@@ -58,8 +58,6 @@ class PooledConnection:
         self._is_asked = False
         self._answered = asyncio.Event()
         """Set once the first stream has opened or failed."""
-        self._takes_users: bool | None = None
-        """Whether the gateway supports multiplexing users over one stream; None until known."""
         self._shared: SharedStream | None = None
 
     def call(self, metadata: Metadata) -> SessionCall:
@@ -70,23 +68,19 @@ class PooledConnection:
         )
 
     async def call_of_user(self, metadata: Metadata) -> SessionCall:
-        """Start a user's session, multiplexed if the connection's first stream reported that the gateway supports it."""
+        """Start a user's session, multiplexed unless no session has been opened on the connection yet."""
         if self._is_asked:
             await self._answered.wait()
-        if not self._takes_users:
+        if not self.serves:
             return self.call(metadata)
         if self._shared is None or self._shared.is_over:
-            self._shared = SharedStream(self.channel, self._refuse_users)
+            self._shared = SharedStream(self.channel)
         return self._shared.join(metadata)
 
-    def note_opened(self, opened: wire.Opened) -> None:
+    def note_opened(self) -> None:
+        """Record that the gateway has accepted a session."""
         self.serves = True
-        if self._takes_users is None:
-            self._takes_users = opened.takes_users
         self._answered.set()
-
-    def _refuse_users(self) -> None:
-        self._takes_users = False
 
     def note_ended(self) -> None:
         """Record that a session has ended or failed to open."""

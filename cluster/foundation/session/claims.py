@@ -17,7 +17,7 @@ from cluster.errors import InvalidPayload, TooLarge
 from cluster.foundation.decoding import UNDECODABLE
 
 IDENTIFY_CHANNEL: Final = "-identify"
-"""Not a valid handler name, so a gateway of an earlier release rejects it instead of forwarding a client's payload."""
+"""Not a valid handler name, so it cannot collide with a document's own channels."""
 CLAIMS_BYTES_MAX: Final = 2048
 _TIME_MS_MAX: Final = 253_402_300_799_000
 """The end of the year 9999, after which documents cannot represent a time."""

@@ -23,7 +23,7 @@ from collections import deque
 from collections.abc import Callable
 from itertools import chain, takewhile
 
-from cluster.errors import InvalidArguments, InvalidName, InvalidRequest, OutcomeUnknown, Overloaded
+from cluster.errors import InvalidArguments, OutcomeUnknown, Overloaded
 from cluster.foundation.session.client_backoff import RetryQueue
 from cluster.foundation.session.client_events import (
     Answered,
@@ -468,10 +468,6 @@ class ClientSession:
     def _subscription_ended(self, watch: WatchState, failure: Failure) -> None:
         del self._subscriptions[watch.wire_id]
         watch.wire_id = 0
-        if watch.query and failure.reason == InvalidName.reason:
-            failure = failure_of(
-                InvalidRequest("the node runs an older release that does not support live queries: upgrade it")
-            )
 
         after = watch.after(failure)
         if failure.reason == InvalidArguments.reason and watch.opened_version != watch.version:
@@ -479,7 +475,7 @@ class ClientSession:
         elif failure.reason == InvalidArguments.reason and len(watch.arguments) > 1:
             self._effects.happened.append(ArgumentsRefused(watch.watch, watch.version, failure))
             watch.refuse(watch.version)
-        elif failure.details.get("limit") == "presence_bytes_max":  # gateways of older releases have a lower limit
+        elif failure.details.get("limit") == "presence_bytes_max":  # it was set while the watch had no subscription
             self._effects.happened.append(ArgumentsRefused(watch.watch, 0, failure))
             watch.refuse(0)
         elif after is WatchEndAction.WAIT:

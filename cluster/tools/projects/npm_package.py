@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from importlib import resources
 from pathlib import Path
 from typing import Final
@@ -102,9 +101,3 @@ def _entry(module: str) -> dict[str, str]:
 def semantic(version: str) -> str:
     """Convert a Python version to npm's format: 0.2.0rc1 becomes 0.2.0-rc.1."""
     return re.sub(r"\.?(a|b|rc|dev)([0-9]+)\Z", r"-\1.\2", version)
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
-        sys.exit("usage: python -m moot.gateway.npm_package FOLDER")
-    write_package(Path(sys.argv[1]))

@@ -23,6 +23,7 @@ from typing import Final
 
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.config import NodeConfig
+from cluster.foundation.import_alias import PACKAGE
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.secrets import SHARED_FILE, SecretsDirectory
 from cluster.node.membership.bootstrap import check_free
@@ -34,7 +35,7 @@ from cluster.tools.supervisor.layout import joining, lay_out, resuming
 from cluster.tools.supervisor.restarts import REMOVED, restart_delay_s
 
 NODE_COMMAND: Final = (
-    *(sys.executable, "-P", "-m", "cluster", "node", "start"),
+    *(sys.executable, "-P", "-m", PACKAGE, "node", "start"),
     *("--supervised", "--until-stdin-closes", f"--removed-exit-code={REMOVED}"),
 )
 POLL_S: Final = 0.2

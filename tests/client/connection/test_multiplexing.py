@@ -3,11 +3,8 @@
 import asyncio
 from types import SimpleNamespace
 
-import pytest
-
 from cluster.client.connection import multiplexing
 from cluster.client.connection.multiplexing import SharedStream
-from cluster.errors import Applied, Unavailable
 from cluster.v1 import documents_pb2 as wire
 
 
@@ -18,11 +15,7 @@ class Call:
         self.responses = asyncio.Queue()
         self.read = self.responses.get
         self.writable = asyncio.Event()
-        self.refusals = 0
-        self.shared = SharedStream(SimpleNamespace(stream=lambda *_: self), self.refuse)
-
-    def refuse(self):
-        self.refusals += 1
+        self.shared = SharedStream(SimpleNamespace(stream=lambda *_: self))
 
     async def write(self, data):
         await self.writable.wait()
@@ -31,13 +24,12 @@ class Call:
         self.responses.put_nowait(None)
 
 
-async def test_a_stream_that_ends_without_a_response_was_refused():
+async def test_a_stream_that_ends_without_a_response_ends_for_its_users():
     call = Call()
-    user = call.shared.join(())
+    users = [call.shared.join(()) for _ in range(2)]
     call.cancel()
-    with pytest.raises(Unavailable, match="did not accept the multiplexed stream") as raised:
-        await user.read()
-    assert (raised.value.applied, call.refusals) == (Applied.UNKNOWN, 1)
+    assert [await user.read() for user in users] == [None, None]
+    assert call.shared.is_over
 
 
 async def test_a_stream_that_has_responded_is_monitored_once_and_ends_normally(monkeypatch):
@@ -54,7 +46,7 @@ async def test_a_stream_that_has_responded_is_monitored_once_and_ends_normally(m
         assert await user.read() == wire.SessionResponse()
         assert monitored == [call]
     call.cancel()
-    assert (await user.read(), call.refusals) == (None, 0)
+    assert await user.read() is None
 
 
 async def test_a_write_blocks_while_the_send_queue_is_full(monkeypatch):

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from typing import Any
 
 import pytest
 
 from cluster.client import Client, connect
-from cluster.client.connection import multiplexing, pool, token_refresh, users
+from cluster.client.connection import pool, token_refresh, users
 from cluster.errors import (
     Applied,
     ConfigurationInvalid,
@@ -22,8 +21,6 @@ from cluster.errors import (
 from cluster.foundation.session.operations import Kind
 from cluster.router import Gateway
 from cluster.router.grpc import shared_stream
-from cluster.router.sessions.session import Session
-from cluster.v1 import documents_pb2 as wire
 from tests.client.cluster_of_gateways import Relay, gateways
 from tests.client.connection.servers import QUICK, SHOP, nodes, shop
 from tests.client.secure_gateway import secure_gateway
@@ -103,37 +100,6 @@ async def test_an_unread_watch_blocks_no_other_user() -> None:
                 await anext(quick)
         while slow.view is None or slow.view["count"] < 39:
             await anext(slow)
-
-
-@pytest.mark.slow
-async def test_users_of_older_gateways_have_a_stream_each(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a cluster that is being upgraded they go from one kind to the other."""
-    async with gateways(2) as cluster:
-        old, new = cluster.running
-        original = Session.build_opened
-
-        def opened(session: Session, *given: Any) -> wire.SessionResponse:
-            response = original(session, *given)
-            response.opened.takes_users = session._backend is not old._entrance.backend
-            return response
-
-        monkeypatch.setattr(Session, "build_opened", opened)
-        async with connect(*cluster.addresses, principal=SHOP, settings=QUICK, in_order=True) as client:
-            await client.create("text", "a")
-            await asyncio.gather(*(say(client, user) for user in range(100)))
-            assert (streams(old), streams(new)) == ((101, 0), (0, 0))
-            await cluster.stop(0)
-            assert sorted(await asyncio.gather(*(say(client, user) for user in range(100)))) == list(range(102, 202))
-            assert streams(new)[1] == 1
-            assert streams(new)[0] <= 2, "the client's own, and of the user who found out"
-
-
-@pytest.mark.slow
-async def test_users_have_a_stream_each_if_a_proxy_leads_them_to_an_older_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(multiplexing, "SESSIONS_METHOD", "/cluster.v1.DocumentService/Unknown")
-    async with shop() as (cluster, _, client):
-        assert sorted(await asyncio.gather(*(say(client, user) for user in range(100)))) == list(range(2, 102))
-        assert streams(cluster.running[0]) == (101, 0)
 
 
 @pytest.mark.extended
