@@ -1,14 +1,15 @@
-"""The programs that each release shipped: its examples, project templates and manual code.
+"""The programs that the last release shipped: its examples, project templates and manual code.
 
-    python -m tests.compatibility.programs VERSION     once, after `python -m tests.upgrade.release`
+    python -m tests.compatibility.programs     once, after `python -m tests.upgrade.release`
 
-This writes `released_programs/VERSION.tar.xz`. The file is committed, because a checkout may be shallow. It contains:
+This writes `released_programs/VERSION.tar.xz`, and deletes the file of the release before. The file is committed, because a
+checkout may be shallow. It contains:
 
     examples/documents/       the package `cluster.examples`
     examples/tests/examples/  its test modules, without their helpers
     templates/NAME/           the output of the release's `moot new`, for each template and language
     manual/python/            the manual's documents and their tests
-    manual/typescript/        the same in TypeScript, if the release has it
+    manual/typescript/        the same in TypeScript
     manual/clients/           the manual's client programs
 """
 
@@ -21,7 +22,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -32,12 +33,9 @@ ARCHIVES: Final = Path(__file__).with_name("released_programs")
 PROJECT: Final = "my_thing"
 """The name of every project in `templates/`."""
 LIST_TEMPLATES: Final = """
-try:
-    from cluster.cli.project import new
-except ModuleNotFoundError:  # a release before 0.5
-    from cluster.cli import new
+from cluster.cli.project import new
 for template in new.Template:
-    for language in getattr(new, "Language", ["python"]):
+    for language in new.Language:
         print(template, language)
 """
 NOT_AVAILABLE: Final = 2
@@ -46,14 +44,9 @@ NOT_AVAILABLE: Final = 2
 Files = dict[str, bytes]
 
 
-def archive(version: str) -> Path:
-    """The file with the programs of a release."""
-    return ARCHIVES / f"{version}.tar.xz"
-
-
-def versions() -> list[str]:
-    """The releases that have an archive. It stays after upgrades from the release are no longer supported."""
-    return sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.iterdir())
+def archive() -> Path:
+    """The file with the programs of the last release."""
+    return ARCHIVES / f"{packed()[-1].version}.tar.xz"
 
 
 def under(folder: str, contents: Mapping[str, bytes]) -> Files:
@@ -167,26 +160,18 @@ def collect(release: Release) -> Files:
         return {name: content for part, read in parts.items() for name, content in _moved(part, read(checkout)).items()}
 
 
-def pack(release: Release) -> None:
-    """Write the archive of a release."""
-    contents = collect(release)
-    with tarfile.open(archive(release.version), "w:xz") as tar:
+def pack() -> None:
+    """Replace the archive with that of the last release."""
+    contents = collect(packed()[-1])
+    for path in ARCHIVES.iterdir():
+        path.unlink()
+    with tarfile.open(archive(), "w:xz") as tar:
         for name, content in sorted(contents.items()):
             member = tarfile.TarInfo(name)
             member.size = len(content)
             tar.addfile(member, io.BytesIO(content))
 
 
-def main(arguments: Sequence[str]) -> str:
-    """Pack the release that the arguments name. Returns an error message, which is empty on success."""
-    releases = {release.version: release for release in packed()}
-    if len(arguments) != 1 or arguments[0] not in releases:
-        return f"usage: python -m tests.compatibility.programs {'|'.join(releases)}"
-    release = releases[arguments[0]]
-    pack(release)
-    print(f"{archive(release.version)}: commit it")
-    return ""
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]) or 0)
+    pack()
+    print(f"{archive()}: commit it")

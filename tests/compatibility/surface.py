@@ -1,8 +1,9 @@
-"""The public surface of a release: the names and signatures that its users' programs can depend on.
+"""The public surface of the last release: the names and signatures that its manual teaches.
 
     python -m tests.compatibility.surface COMMIT VERSION     once, with the commit that is released
 
-This writes `surfaces/VERSION.txt`. The file is committed, because a checkout may be shallow. The following is public:
+This writes `surfaces/VERSION.txt`, and deletes the file of the release before. The file is committed, because a checkout may be
+shallow. The following is public, the first five kinds only as far as the manual names them (surface_taught.py):
 
     python    what the modules in `surface_declared.MODULES` export, and what the manual's code imports from other modules,
               with the signatures, bases and members of those objects, except for names that begin with an underscore
@@ -13,7 +14,9 @@ This writes `surfaces/VERSION.txt`. The file is committed, because a checkout ma
     json      the keys that the commands in `surface_observed` print with `--json`
     http      the routes of the gateway, and the exports of the scripts that it serves
 
-Each line has the form `KIND SUBJECT: FEATURE FEATURE ...`. Later code may add subjects and features, but must not remove any.
+Each line has the form `KIND SUBJECT: FEATURE FEATURE ...`. Later code may add subjects and features, and may remove only those
+in deliberate_breaks.py.
+
 A feature in parentheses is a Python signature, which must stay callable. One that begins with `!` is a required argument of a
 command, and may be removed but not added. tests/upgrade/test_formats.py compares the protocol files.
 """
@@ -51,7 +54,7 @@ def recorded(version: str) -> Surface:
 def probe(module: str, code: Path, expected: Surface | None = None) -> Surface:
     """Run `surface_declared` or `surface_observed` in a process that imports Moot from the directory `code`.
 
-    expected: what earlier releases had, to be looked up in today's code. None to record a release.
+    expected: what the last release had, to be looked up in today's code. None to record a release.
     """
     command = [sys.executable, "-m", f"tests.compatibility.{module}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MOOT_")}
@@ -62,12 +65,8 @@ def probe(module: str, code: Path, expected: Surface | None = None) -> Surface:
     return found
 
 
-def breaks(old: Surface, new: Surface, superseded: bool = False) -> Iterator[str]:
-    """Describe each difference that can break a program written against the old surface.
-
-    superseded: whether `old` has a later release. Where releases disagree on a parameter's default or position, no code can
-    satisfy both, so these are compared only with the latest release.
-    """
+def breaks(old: Surface, new: Surface) -> Iterator[str]:
+    """Describe each difference that can break a program written against the old surface."""
     for subject, features in old.items():
         if subject not in new:
             yield f"{subject} was removed"
@@ -78,18 +77,15 @@ def breaks(old: Surface, new: Surface, superseded: bool = False) -> Iterator[str
                 continue
             if not feature.startswith("("):
                 yield f"{subject} lost {feature}"
-            elif not any(_accepts(each, feature, superseded) for each in now if each.startswith("(")):
+            elif not any(_accepts(each, feature) for each in now if each.startswith("(")):
                 yield f"{subject} no longer accepts {feature}"
         yield from (f"{subject} now requires {each[1:]}" for each in now if each.startswith("!") and each not in features)
 
 
-def _accepts(new: str, old: str, superseded: bool) -> bool:
+def _accepts(new: str, old: str) -> bool:
     """Whether every call that fits the old signature means the same with the new one."""
     before, after = (griffe.visit("module", Path("module.py"), f"def function{each}: ...") for each in (old, new))
-    kinds = {breakage.kind for breakage in griffe.find_breaking_changes(before, after)}
-    if superseded:
-        kinds -= {griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT, griffe.BreakageKind.PARAMETER_MOVED}
-    return not kinds
+    return not list(griffe.find_breaking_changes(before, after))
 
 
 def record(commit: str, version: str) -> Path:
@@ -102,6 +98,8 @@ def record(commit: str, version: str) -> Path:
         runs = [probe("surface_observed", Path(folder)) for _ in range(OBSERVATIONS)]
     for subject in set(runs[0]).intersection(*runs):
         surface[subject] = sorted(set.intersection(*(set(run[subject]) for run in runs)))
+    for earlier in SURFACES.iterdir():
+        earlier.unlink()
     path = SURFACES / f"{version}.txt"
     path.write_text("".join(" ".join([f"{subject}:", *surface[subject]]) + "\n" for subject in sorted(surface)))
     return path

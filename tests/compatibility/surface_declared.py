@@ -1,6 +1,6 @@
 """Prints the part of the public surface that can be read from code: Python, the CLI, settings and the npm package.
 
-`surface.probe` runs this module with the code of any release, so it uses only what all releases have, or checks first.
+`surface.probe` runs this module with today's code, or with that of the release to record.
 """
 
 from __future__ import annotations
@@ -29,15 +29,9 @@ from typer.main import get_command
 
 from cluster.cli import app
 from cluster.errors import ConfigurationInvalid
-
-try:
-    from cluster.foundation import config
-
-    SETTINGS_PAGE, NPM_PACKAGE = "docs.generators.settings", "cluster.tools.projects.npm_package"
-except ModuleNotFoundError:  # the code of a release before 0.5
-    from cluster import config
-
-    SETTINGS_PAGE, NPM_PACKAGE = "cluster.cli.settings_page", "cluster.gateway.npm_package"
+from cluster.foundation import config
+from cluster.tools.projects import npm_package
+from tests.compatibility.surface_taught import Manual
 
 DOCUMENT_CODE: Final = (
     *(".ai.chat_document", ".yjs.ydocument"),
@@ -48,10 +42,10 @@ REPLAY: Final = "altered_values audit cursor dropped_values file gaps redacted_e
 MODULES: Final = (
     *("", ".ai", ".chaos", ".client", ".client.editor", ".errors", ".pytest_plugin", ".replay", ".simulate", ".sync"),
     *(".v1", ".workers", ".yjs"),
-    *(f".replay.{name}" for name in (*REPLAY.split(), "other_values", "regained", "seen")),
+    *(f".replay.{name}" for name in REPLAY.split()),
     *DOCUMENT_CODE,
 )
-"""The modules that any release's manual names, relative to `cluster`, which is also named `moot`.
+"""The modules that the manual names, relative to `cluster`, which is also named `moot`.
 
 Without `__all__`, all definitions count.
 """
@@ -61,16 +55,6 @@ PROTOCOLS: Final = re.compile("__(a?(enter|exit|iter|next)|await|call|contains|l
 """The special methods that count as members."""
 
 Entries = Iterator[tuple[str, list[str]]]
-
-
-def optional(module: str) -> ModuleType | None:
-    """Import a module, or return None if this release does not have it."""
-    try:
-        return import_module(module)
-    except ModuleNotFoundError as missing:
-        if not f"{module}.".startswith(f"{missing.name}."):
-            raise
-        return None
 
 
 def definitions(module: ModuleType) -> list[str]:
@@ -83,7 +67,7 @@ def python(others: set[str]) -> Entries:
     """Describe the exports of the public modules. others: further dotted names, which count only outside those modules."""
     modules = [f"cluster{name}" for name in MODULES]
     names = {name for name in others if name.rpartition(".")[0] not in modules}
-    for module in filter(None, map(optional, modules)):
+    for module in map(import_module, modules):
         exported = getattr(module, "__all__", definitions(module))
         names |= {f"{module.__name__}.{name}" for name in exported if not name.startswith(("_", "pytest_"))}
     values = {}
@@ -120,6 +104,8 @@ def _described(subject: str, value: Any, public: set[type]) -> Entries:
         if name.startswith("_"):
             features += [name] if PROTOCOLS.fullmatch(name) else []
         elif inspect.isfunction(member := getattr(value, name, None)) or inspect.ismethod(member):
+            if (member.__doc__ or "").startswith("For the "):  # the manual's generator omits it too
+                continue
             takes_self = kind is value and inspect.isfunction(inspect.getattr_static(kind, name))
             yield f"{subject}.{name}", _signatures(member, takes_self)
         else:
@@ -161,18 +147,15 @@ def _default(value: Any) -> Any:
     )
 
 
-def cli(with_hidden: bool) -> Entries:
-    """Describe every command. with_hidden: include what `--help` omits, which is how old names are kept."""
-    root: Any = get_command(app.app)
-    yield from _commands("cli moot", root, with_hidden)
-    for alias in getattr(app, "OTHER_NAMES", ()):
-        yield from _commands(f"cli moot {alias}", root.get_command(None, alias), with_hidden)
+def cli() -> Entries:
+    """Describe every command, without what `--help` omits."""
+    return _commands("cli moot", get_command(app.app))
 
 
-def _commands(subject: str, command: Any, with_hidden: bool) -> Entries:
+def _commands(subject: str, command: Any) -> Entries:
     features, position = [], 0
     for parameter in command.params:
-        if getattr(parameter, "hidden", False) and not with_hidden:
+        if getattr(parameter, "hidden", False):
             continue
         if parameter.param_type_name == "argument":
             position += 1
@@ -186,8 +169,8 @@ def _commands(subject: str, command: Any, with_hidden: bool) -> Entries:
         features += [f"!{names[0]}"] if parameter.required else []
     yield subject, features
     for name, below in getattr(command, "commands", {}).items():
-        if with_hidden or not below.hidden:
-            yield from _commands(f"{subject} {name}", below, with_hidden)
+        if not below.hidden:
+            yield from _commands(f"{subject} {name}", below)
 
 
 class _Environment(dict[str, str]):
@@ -214,17 +197,15 @@ def settings() -> Entries:
     environment = _Environment()
     with suppress(ConfigurationInvalid):
         config.load(None, environment)
-    groups = getattr(optional(SETTINGS_PAGE), "VARIABLES", {})
+    groups = import_module("docs.generators.settings").VARIABLES
     listed = {name for group in groups.values() for names in group for name in names.split(", ")}
     yield from ((f"variable {name}", []) for name in environment.read | listed)
 
 
 def npm() -> Entries:
     """Describe the entry points of the npm package."""
-    if (package := optional(NPM_PACKAGE)) is None:
-        return
     with tempfile.TemporaryDirectory() as folder:
-        package.write_package(Path(folder))
+        npm_package.write_package(Path(folder))
         files = {str(path.relative_to(folder)): path.read_text() for path in Path(folder).rglob("*.*")}
     described = json.loads(files["package.json"])
     for entry, targets in described["exports"].items():
@@ -259,9 +240,10 @@ def main() -> None:
         subjects = {subject.removeprefix("python ") for subject in expected if subject.startswith("python ")}
         others = {name for name in subjects if name.rpartition(".")[0] not in subjects}
     surface: dict[str, set[str]] = {}
-    for subject, features in (*python({*others, *RETURNED}), *cli(expected is not None), *settings(), *npm()):
+    for subject, features in (*python({*others, *RETURNED}), *cli(), *settings(), *npm()):
         surface.setdefault(subject, set()).update(features)
-    print(json.dumps({subject: sorted(features) for subject, features in surface.items()}))
+    found = {subject: sorted(features) for subject, features in surface.items()}
+    print(json.dumps(Manual(manual(Path())).taught(found) if expected is None else found))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 """Prints the part of the public surface that only a running cluster shows: the keys of `--json` output, and HTTP routes.
 
-`surface.probe` runs this module with the code of any release. A command or route that fails is left out, because the release
-may not have it; if an earlier release had it, the comparison reports it as removed. The rows of the tables are the subjects of
-the recorded surfaces, so add rows for new commands and routes, but do not edit existing ones.
+`surface.probe` runs this module with today's code, or with that of the release to record. A command or route that fails is left
+out; if the last release had it, the comparison reports it as removed. The rows of the tables are the subjects of the recorded
+surface, so add rows for new commands and routes, but do not edit existing ones.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 from urllib.parse import urlsplit
 
-import cluster
 from cluster.cli import app
 from tests.compatibility.surface_declared import cli, exports
 
@@ -36,7 +35,7 @@ SECRET: Final = "a-secret-of-this-test"
 NOTES: Final = """
 from datetime import timedelta
 
-from cluster import Blob, Command, Document, Maybe, Principal, Record, Tally, anyone, field, on, read
+from moot import Aggregate, Blob, Command, Document, Maybe, Principal, Record, Tally, anyone, field, measure, on, read
 
 
 class Total(Record):
@@ -79,13 +78,11 @@ class Notes(Document, version=1):
     @on.delete
     def remove(self, ctx: Command) -> bool:
         return True
-"""
-WEBHOOK: Final = """
+
     @on.webhook("orders")
     def ordered(self, ctx: Command) -> None:
         self.count += 1
-"""
-AGGREGATE: Final = """
+
     @read.export
     def total(self) -> Total:
         return Total(self.count)
@@ -97,7 +94,7 @@ class Totals(Aggregate, source=Notes.total):
     notes = measure.sum("count")
     by_count = measure.index("count")
 """
-TEAMS: Final = """# moot: edition = "0.8"
+TEAMS: Final = """
 from datetime import timedelta
 
 from moot import Command, Document, Identity, anyone, field, on
@@ -150,7 +147,6 @@ PLAIN: Final = """
     doc erase notes/b --reason test --history --as ann@acme
     doc delete notes/b --as ann@acme
     space restore notes --at {now} --reason test --as ann@acme
-  ! space check pinned/notes.py --edition 0.5
     space list
     space show notes
     space errors notes
@@ -197,7 +193,6 @@ PLAIN: Final = """
     support bundle support.zip
     config show --node-id n1 --data-dir data
     node init --node-id n9 --data-dir created
-    node drop-indexes created
     new project
     deploy project --check
     deploy project
@@ -389,17 +384,11 @@ def lines(table: str) -> list[str]:
 
 
 def write_project() -> None:
-    """Write the files that the commands use, with as much of the document type as this release supports."""
-    source = NOTES + (WEBHOOK if hasattr(cluster.on, "webhook") else "")
-    if hasattr(cluster, "Aggregate"):
-        source = source.replace("import Blob,", "import Aggregate, measure, Blob,") + AGGREGATE
+    """Write the files that the commands use."""
     Path("second").mkdir()
-    Path("pinned").mkdir()
-    Path("notes.py").write_text(source)
+    Path("notes.py").write_text(NOTES)
     Path("teams.py").write_text(TEAMS)
-    Path("pinned/notes.py").write_text(source)
-    Path("pinned/pyproject.toml").write_text('[tool.moot]\nedition = "0.4"\n')
-    Path("second/notes.py").write_text(source.replace("version=1", "version=2"))
+    Path("second/notes.py").write_text(NOTES.replace("version=1", "version=2"))
     Path("patch.json").write_text('[{"op": "replace", "path": "/count", "value": 7}]')
     Path("webhooks.toml").touch(0o600)
     Path("webhooks.toml").write_text(f'[notes.orders]\nscheme = "github"\nsecrets = ["{SECRET}"]\n')
@@ -407,22 +396,20 @@ def write_project() -> None:
 
 def observe(expected: dict[str, list[str]]) -> dict[str, set[str]]:
     """Run all commands and requests, in the current directory."""
-    up = dict(cli(with_hidden=True))["cli moot up"]  # also imports all commands
+    list(cli())  # imports all commands, before the forks
     write_project()
     observer = Observer(expected)
-    webhooks = "--webhook-secrets webhooks.toml" if "--webhook-secrets=" in up else ""
-    with observer.cluster(f"--shards 1 {webhooks}") as started:
+    with observer.cluster("--shards 1 --webhook-secrets webhooks.toml") as started:
         for line in lines(PLAIN):
             observer.run(line)
             if line == "status":
                 for route in lines(ROUTES):
                     observer.request(started["nodes"][0]["http"], route)
-    if "--secure" in up:
-        os.mkdir("secure")
-        os.chdir("secure")
-        with observer.cluster("--nodes 1 --secure"):
-            for line in lines(SECURE):
-                observer.run(line)
+    os.mkdir("secure")
+    os.chdir("secure")
+    with observer.cluster("--nodes 1 --secure"):
+        for line in lines(SECURE):
+            observer.run(line)
     return observer.surface
 
 

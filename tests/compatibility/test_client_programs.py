@@ -1,8 +1,7 @@
-"""Tests that the client programs in every release's manual work unchanged with the current client and a current node."""
+"""Tests that the client programs in the last release's manual work unchanged with the current client and a current node."""
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,18 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from cluster.client.context_file import Context
 from cluster.sync import Client, connect
 from tests.cli.terminal import called, finished, moot
-from tests.compatibility.programs_to_run import ALL, Programs, case
+from tests.compatibility.programs_to_run import names, unpack
 from tests.upgrade.release import ROOT
 
 pytestmark = pytest.mark.slow
 
-IN_CI = ("0.1.0-unpinned", "0.3.0-unpinned")
-"""The releases that introduced scripts."""
 STOCK = """
-from cluster import Command, Document, anyone, field, on
+from moot import Command, Document, anyone, field, on
 
 class Stock(Document):
     gate = anyone
@@ -30,23 +26,6 @@ class Stock(Document):
     @on.message
     def put(self, ctx: Command, rows: dict[str, str]) -> None:
         self.names.update(rows)
-"""
-FOLLOW_TITLES = """
-import asyncio, sqlite3
-from moot.client import connect
-from titles import auctions_with, follow_titles
-
-async def main():
-    titles = sqlite3.connect(":memory:")
-    async with connect(context=".moot/context.toml") as client:
-        following = asyncio.create_task(follow_titles(client, titles))
-        while not titles.total_changes or not auctions_with(titles, "vas"):
-            done, _ = await asyncio.wait([following], timeout=0.01)
-            assert not done, following.result()
-        following.cancel()
-    print(*auctions_with(titles, "vas"))
-
-asyncio.run(main())
 """
 CALL_SHOP = """
 import asyncio
@@ -85,36 +64,12 @@ def last_said(client: Client) -> tuple[str, str]:
     return message["author"], message["text"]
 
 
-def quickstart(folder: Path, client: Client) -> None:
-    (document,) = folder.glob("../python/quickstart_*.py")
-    command(folder, f"space deploy guestbook {document}")
-    command(folder, "doc create guestbook/party --as alice@acme")
-    (address,) = Context.load(folder / ".moot/context.toml").addresses
-    program = (folder / "quickstart.py").read_text().replace("127.0.0.1:7400", address)  # tests use free ports
-    assert finished(folder, "-c", program).endswith("guests: 1\n")
-
-
 def raise_prices(folder: Path, client: Client) -> None:
     command(folder, "space deploy items ../python/items.py")
     client.create("items", "tea", {"cents": 200})
     client.create("items", "gold", {"cents": str(2**63 - 1)})
     assert finished(folder, "raise_prices.py").startswith("gold: ")
     assert client.read("items", "tea").value == {"cents": 220}
-
-
-def import_documents(folder: Path, client: Client) -> None:
-    command(folder, "space deploy rooms ../python/rooms.py")
-    rooms = {"odd": {"size": 3}, "lobby": {"lines": [{"who": "ann@acme", "text": "hello"}]}}
-    (folder / "rooms.jsonl").write_text("\n".join(json.dumps({"key": key, "fields": fields}) for key, fields in rooms.items()))
-    for _ in range(2):
-        assert finished(folder, "import_documents.py", "rooms", "rooms.jsonl").startswith("odd: ")
-    assert [line["text"] for line in client.read("rooms", "lobby").value["lines"].values()] == ["hello"]
-
-
-def titles(folder: Path, client: Client) -> None:
-    command(folder, "space deploy auctions ../../examples/documents/market.py")
-    client.create("auctions", "a1", {"title": "A green vase"})
-    assert finished(folder, "-c", FOLLOW_TITLES) == "a1\n"
 
 
 def shop(folder: Path, client: Client) -> None:
@@ -149,12 +104,7 @@ def pytest_recipe(folder: Path, client: Client) -> None:
 
 
 Check = Callable[[Path, Client], None]
-SCRIPTS: dict[str, Check] = {
-    "quickstart.py": quickstart,
-    "raise_prices.py": raise_prices,
-    "import_documents.py": import_documents,
-    "titles.py": titles,
-}
+SCRIPTS: dict[str, Check] = {"raise_prices.py": raise_prices}
 """The check for each program that uses a plain cluster."""
 BACKENDS: dict[str, Check] = {
     "shop.py": shop,
@@ -168,26 +118,23 @@ BACKENDS: dict[str, Check] = {
 
 def check_all(checks: dict[str, Check], folder: Path, context: str) -> None:
     with connect(context=folder / context) as client:
-        for name, check in checks.items():
-            if (folder / name).exists():
-                check(folder, client)
+        for check in checks.values():
+            check(folder, client)
 
 
 def test_every_program_has_a_check() -> None:
-    assert {name for programs in ALL for name in programs.names("manual/clients")} == {*SCRIPTS, *BACKENDS, "conftest.py"}
+    assert {*names("manual/clients")} == {*SCRIPTS, *BACKENDS, "conftest.py"}
 
 
-@pytest.mark.parametrize("programs", [case(each, in_ci=str(each) in IN_CI) for each in ALL])
-def test_manual_scripts_still_work(programs: Programs, tmp_path: Path) -> None:
-    folder = programs.unpack(tmp_path) / "manual/clients"
+def test_manual_scripts_still_work(tmp_path: Path) -> None:
+    folder = unpack(tmp_path) / "manual/clients"
     with one_node(folder):
         check_all(SCRIPTS, folder, ".moot/context.toml")
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("programs", [each for each in ALL if BACKENDS.keys() & each.names("manual/clients")], ids=str)
-def test_manual_backend_recipes_still_work(programs: Programs, tmp_path: Path) -> None:
-    folder = programs.unpack(tmp_path) / "manual/clients"
+def test_manual_backend_recipes_still_work(tmp_path: Path) -> None:
+    folder = unpack(tmp_path) / "manual/clients"
     with one_node(folder, "--secure"):
         command(folder, "authority add acme --cluster")
         command(folder, "token create shop@acme --ttl 1h --context shop.toml")

@@ -1,4 +1,4 @@
-"""Tests that code of every release can still go up to the limits that the manual of that release documented.
+"""Tests that code of every bundle format can go up to the limits that were documented for it, as stored histories may have.
 
 The numbers are copied from the released manuals. Never lower one: a stricter limit needs a new bundle format.
 """
@@ -30,7 +30,7 @@ from tests.documents.conftest import Stage, loaded
 
 KIB, MIB = 1 << 10, 1 << 20
 FORMATS = {"0.1": 1, "0.2": 2, "0.3": 3, "0.4": 4, "0.5": 5, "0.6": 6, "0.7": 7, "0.8": 8}
-"""The bundle format of each release. The last one is in development."""
+"""The bundle format of each release."""
 SOURCE = """
 from datetime import timedelta
 from cluster import Blob, Command, Document, Event, Maybe, Principal, Record, Table, anyone, field, on, read

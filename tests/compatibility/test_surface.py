@@ -1,22 +1,24 @@
-"""Tests that today's code has the whole public surface of every release. surface.py defines what is public."""
+"""Tests that today's code has the whole public surface of the last release. surface.py defines what is public."""
 
 from __future__ import annotations
 
+import re
 import shutil
 
 import pytest
 
+from tests.compatibility.deliberate_breaks import BREAKS, HEADING
 from tests.compatibility.surface import ROOT, SURFACES, breaks, probe, recorded
+from tests.compatibility.surface_taught import Manual
 from tests.upgrade.release import packed
 
-RELEASES = sorted((path.stem for path in SURFACES.iterdir()), key=lambda version: [*map(int, version.split("."))])
+RELEASE = packed()[-1].version
 KINDS = {"surface_declared": ("python", "cli", "setting", "variable", "npm"), "surface_observed": ("json", "http")}
 UNOBSERVED = (
     *("bench", "chaos", "dashboard", "demo", "play", "worker"),  # run for long, or until interrupted
     *("deploy", "testkit", "wasm"),  # need a project or a compiler
-    *("archive", "backup", "restore", "space restore-code"),  # need an archive
+    *("backup", "space restore-code"),  # need an archive
     *("node distrust", "shards move", "space fork"),  # need a further node or cluster
-    "node drop-indexes",  # needs a stopped node
     *("shards retired give-up", "shards retired keep"),  # need a retired copy
     *("doc thaw", "shards isolate", "shards recover", "space restore-fields"),  # need damage to repair
 )
@@ -24,32 +26,68 @@ UNOBSERVED = (
 
 
 def all_breaks(module, code):
-    """Compare the code in a directory with each release."""
-    old = {
-        version: {subject: features for subject, features in recorded(version).items() if subject.startswith(KINDS[module])}
-        for version in RELEASES
-    }
-    expected = {}
-    for surface in old.values():
-        for subject, features in surface.items():
-            expected.setdefault(subject, []).extend(features)
-    new = probe(module, code, expected)
-    return [f"{version}: {each}" for version in RELEASES for each in breaks(old[version], new, version != RELEASES[-1])]
+    """Compare the code in a directory with the last release."""
+    old = {subject: features for subject, features in recorded(RELEASE).items() if subject.startswith(KINDS[module])}
+    expected = {subject: expected_features(subject, features) for subject, features in old.items()}
+    return list(breaks(old, probe(module, code, expected)))
+
+
+def expected_features(subject, features):
+    """The features that an observer should wait for."""
+    return [feature for feature in features if not is_deliberate(f"{subject} lost {feature}")]
+
+
+def is_deliberate(difference):
+    return any(re.fullmatch(pattern, difference) for pattern in BREAKS.values())
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("module", KINDS)
-def test_nothing_that_a_release_made_public_is_gone(module):
-    found = all_breaks(module, ROOT)
+def test_nothing_that_the_last_release_taught_is_gone_by_accident(module):
+    found = [each for each in all_breaks(module, ROOT) if not is_deliberate(each)]
     assert not found, "\n".join(found)
 
 
-def test_every_release_is_recorded():
-    assert {release.version for release in packed()} <= set(RELEASES)
+def test_the_changelog_names_every_deliberate_break():
+    section = (ROOT / "CHANGELOG.md").read_text().partition(f"\n{HEADING}\n")[2].partition("\n## ")[0]
+    assert [words for words in BREAKS if words not in " ".join(section.split())] == []
+
+
+def test_every_deliberate_break_concerns_the_last_release():
+    surface = recorded(RELEASE)
+    possible = [*breaks(surface, {}), *breaks(surface, {subject: [] for subject in surface})]
+    assert [words for words, pattern in BREAKS.items() if not any(re.fullmatch(pattern, each) for each in possible)] == []
+
+
+def test_only_the_last_release_is_recorded():
+    assert [path.stem for path in SURFACES.iterdir()] == [RELEASE]
+
+
+def test_only_what_the_manual_names_is_recorded():
+    manual = Manual(
+        "Call `Blob(data)` or `watch.close()`, and put `moot up --detach` first.\n## Watch\n| `moot.replay` | `at` | Seeks. |"
+    )
+    taught = {
+        "cli moot up": ["#1", "--detach"],
+        "python cluster.Blob": ["(data)", "data"],
+        "python cluster.Watch": ["__aiter__"],
+        "python cluster.Watch.close": ["()", "async"],
+        "python cluster.replay.at": ["(index)"],
+    }
+    others = {
+        "cli moot down": [],
+        "cli moot up": ["--background"],
+        "python cluster.Line": [],
+        "python cluster.Line.close": ["()"],
+        "python cluster.Watch": ["(connection)", "arrivals"],
+        "python cluster.Watch.put": ["(delta)"],
+        "python cluster.replay.close": ["()"],
+    }
+    assert manual.taught({name: taught.get(name, []) + others.get(name, []) for name in taught | others}) == taught
 
 
 def test_the_json_of_every_released_command_is_recorded_or_known_to_be_missing():
-    surface = recorded(RELEASES[-1])
+    surface = recorded(RELEASE)
     commands = [subject.removeprefix("cli moot ") + " " for subject, features in surface.items() if "--json" in features]
     observed = [subject.removeprefix("json moot ").removeprefix("! ") + " " for subject in surface]
     missing = [name for name in commands if not any(line.startswith(name) for line in observed)]
@@ -81,16 +119,16 @@ def test_a_change_is_a_break_if_an_old_use_can_fail(old, new, is_break):
 PLANTED = {
     "surface_declared": [
         ("client/client.py", 'channel: str = "edit",', "", "python cluster.client.Document.edit_text no longer accepts"),
-        ("client/watch.py", "def end(self", "def _end(self", "0.1.0: python cluster.client.Watch.end was removed"),
+        ("client/watch.py", "def show(self", "def _show(self", "python cluster.client.Watch.show was removed"),
         ("client/__init__.py", '    "page_after",\n', "", "python cluster.client.page_after was removed"),
-        ("cli/local/commands.py", '"--detach"', '"--background"', "0.1.0: cli moot up lost --detach"),
+        ("cli/local/commands.py", '"--detach"', '"--background"', "cli moot up lost --detach"),
         ("foundation/config.py", "history_days", "days_of_history", "setting history_days was removed"),
         ("foundation/config.py", "history_days", "days_of_history", "variable MOOT_HISTORY_DAYS was removed"),
         ("router/static/moot/moot.js", "pageAfter, ", "", "npm moot-client lost pageAfter"),
         ("router/static/moot/moot.d.ts", "  warnUnsent?", "  warn?", "npm moot-client Options lost warnUnsent"),
     ],
     "surface_observed": [
-        ("cli/local/commands.py", '"killed"', '"ended"', "0.1.0: json moot down lost .killed"),
+        ("cli/local/commands.py", '"killed"', '"ended"', "json moot down lost .killed"),
         ("router/http/health.py", '"/-/ready"', '"/-/up"', "http GET /-/ready was removed"),
     ],
 }

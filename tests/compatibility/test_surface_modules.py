@@ -13,7 +13,7 @@ from tests.compatibility.surface_declared import DOCUMENT_CODE, MODULES, definit
 
 MANUAL = manual(ROOT)
 NOT_IMPORTS = re.compile(r"python -m (moot|cluster)\S*|^INFO +\S+|^Spans have the attributes.*", re.M)
-"""Commands, which test_import_paths.py runs, the loggers in sample output, and the attributes of traces."""
+"""Commands, the loggers in sample output, and the attributes of traces."""
 
 
 def module_of(name):

@@ -13,7 +13,7 @@ from tests.compatibility.behavior.generate_document import generate_document
 from tests.compatibility.behavior.generate_project import generate_project
 from tests.compatibility.behavior.generate_service import generate_service
 from tests.compatibility.behavior.scenario import Scenario
-from tests.upgrade.release import ROOT, packed
+from tests.upgrade.release import ROOT
 
 GENERATORS = {
     "project": generate_project,
@@ -47,23 +47,25 @@ class Difference(NamedTuple):
     new: str | None
 
     def __str__(self):
-        name, _, edition, _, steps = self.scenario
-        return f"{name}, pinned to {edition}, step {self.step} {steps[self.step]}: {self.path} was {self.old}, is {self.new}"
+        name, _, _, steps = self.scenario
+        return f"{name}, step {self.step} {steps[self.step]}: {self.path} was {self.old}, is {self.new}"
 
 
-def generate(seeds, version):
-    """A scenario of each kind for each seed. Most pin one of the last two editions that the release `version` knows."""
-    versions = [release.version for release in packed()]
-    editions = [each.rsplit(".", 1)[0] for each in versions[2 : versions.index(version) + 1]]
-    pins = [*editions[-2:] * 2, None]
+def generate(seeds):
+    """A scenario of each kind for each seed."""
     scenarios = []
     for seed in seeds:
         for kind, generator in GENERATORS.items():
             name = f"{kind}{seed}x"  # no name is a prefix of another
-            random = Random(name)
-            edition = pins[seed % len(pins)] or random.choice(editions[:-2])
-            scenarios.append(Scenario(name, kind, edition, *generator(random, name, edition)))
+            scenarios.append(Scenario(name, kind, *pinned(*generator(Random(name), name))))
     return scenarios
+
+
+def pinned(files, steps):
+    """Add the pin that the guides of 0.8.0 teach, without which that release applies older rules."""
+    if "pyproject.toml" in files:
+        return files | {"pyproject.toml": files["pyproject.toml"].replace("]", ']\nedition = "0.8"', 1)}, steps
+    return {name: f'# moot: edition = "0.8"{source}' for name, source in files.items()}, steps
 
 
 def run(code, scenarios, folder):

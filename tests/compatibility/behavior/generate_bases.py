@@ -5,7 +5,7 @@ import json
 from tests.compatibility.behavior.generate_document import USERS, WORDS
 from tests.compatibility.behavior.scenario import some
 
-CODE = """# moot: edition = "{edition}"
+CODE = """
 from typing import ClassVar
 from moot import Principal, anyone, read
 from moot.{module} import {base}
@@ -32,9 +32,9 @@ def generate_members(random, writers, readers, limit):
     return "".join(policies + some(random, [f"    {limit}: ClassVar[int] = 4000\n"], 0.3))
 
 
-def generate_chat(random, name, edition):
+def generate_chat(random, name):
     """The files and steps of a chat. In each turn a user acts, and the assistant gets some way through its reply."""
-    source = CODE.format(edition=edition, module="ai.chat_document", base="ChatDocument")
+    source = CODE.format(module="ai.chat_document", base="ChatDocument")
     source += generate_members(random, "may_chat", "may_read_chat", "chat_bytes_max")
 
     steps, ids = [["watch", random.choice(USERS)]], ["first"]
@@ -60,9 +60,9 @@ def generate_chat(random, name, edition):
     return {f"{name}.py": source}, steps
 
 
-def generate_note(random, name, edition):
+def generate_note(random, name):
     """The files and steps of a Yjs document. The base never parses an update, so only the sizes vary."""
-    source = CODE.format(edition=edition, module="yjs.ydocument", base="YDocument")
+    source = CODE.format(module="yjs.ydocument", base="YDocument")
     source += generate_members(random, "may_edit", "may_read", "log_bytes_max")
 
     steps = [["watch", random.choice(USERS)]]

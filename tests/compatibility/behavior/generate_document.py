@@ -78,7 +78,7 @@ STATEMENTS = [
 HANDLERS = 4
 
 
-def generate_document(random, name, edition):
+def generate_document(random, name):
     """The files and steps of a class `Main`, beside a `Source` that is sometimes unreachable."""
     has_link, has_index = random.random() < 0.7, random.random() < 0.6
     values = VALUES + ['self.source.get("?")'] * 2 * has_link
@@ -112,4 +112,4 @@ def generate_document(random, name, edition):
         steps += random.choice(choices)
     if has_index and random.random() < 0.4:
         source += f"    total = measure.{random.choice(MEASURES)}\n"
-    return {f"{name}.py": f'# moot: edition = "{edition}"{source}'}, steps
+    return {f"{name}.py": source}, steps

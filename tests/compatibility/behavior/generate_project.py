@@ -51,7 +51,7 @@ def generate_module(random, module, classes, has_page):
     return module if is_package else f"{module}.py", files
 
 
-def generate_project(random, name, edition):
+def generate_project(random, name):
     """The files and steps of a project."""
     files, entries, spaces = {}, [], []
     pages = [random.random() < probability for probability in (0.7, 0.2, 0.2)[: random.randint(1, 3)]]
@@ -63,7 +63,7 @@ def generate_project(random, name, edition):
         spaces.append(classes[-1].lower())
         files |= own
 
-    lines = ["[tool.moot]", f'edition = "{edition}"', f'document = "{entries[0]}"', f"spaces = {json.dumps(entries[1:])}"]
+    lines = ["[tool.moot]", f'document = "{entries[0]}"', f"spaces = {json.dumps(entries[1:])}"]
     lines += some(random, ['owner = "an unknown key"'], 0.2)
     for table in some(random, ["settings", *(f"settings.{space}" for space in spaces)], 0.25):
         declared = some(random, [*SETTINGS.items(), ("page_spaces", random.choice([[], spaces[:1]]))], 0.4)

@@ -12,7 +12,7 @@ TYPES = {
     "int | None": ("None", [0, 3]),
 }
 """The default of each type, and values that mean the same in Moot's JSON and in protobuf's."""
-CLASS = """# moot: edition = "{edition}"
+CLASS = """
 from dataclasses import dataclass
 from moot import Command, Document, Principal, Refused, anyone, field, on, read
 
@@ -56,17 +56,18 @@ def generate_call(random, fields):
     return random.choices(calls, weights=[6, 1, 5, 3, 1, 2, 0.5])[0]
 
 
-def generate_service(random, name, edition):
-    """The files and steps of a service. Only editions from 0.7 on have typed calls, which earlier releases lack."""
+def generate_service(random, name):
+    """The files and steps of a service."""
     fields = dict(zip("abcdef", random.sample(list(TYPES), random.randint(2, len(TYPES))), strict=False))
-    source = CLASS.format(edition=edition, on_missing=random.choice(["create", "refuse"]), gate=random.choice(GATES))
+    source = CLASS.format(on_missing=random.choice(["create", "refuse"]), gate=random.choice(GATES))
     for each, kind in fields.items():
         visibility = random.choice(["public", "public", "private"])
         source += FIELD.format(name=each, kind=kind, visibility=visibility, default=TYPES[kind][0])
 
-    verbs = ["generic", "typed"] if int(edition.split(".")[1]) >= 7 else ["generic"]
-    steps = [["deploy"], *[["reflect"]] * ("typed" in verbs), ["generic", "Create", {}, USERS[0], {}]]
+    steps = [["deploy"], ["reflect"], ["generic", "Create", {}, USERS[0], {}]]
     for _ in range(CALLS):
         keys = {place: random.choice("xyz") for place in some(random, ["field", "header"], 0.2)}
-        steps.append([random.choice(verbs), *generate_call(random, fields), random.choices(USERS, [4, 1])[0], keys])
+        steps.append(
+            [random.choice(["generic", "typed"]), *generate_call(random, fields), random.choices(USERS, [4, 1])[0], keys]
+        )
     return {f"{name}.py": source}, steps

@@ -40,7 +40,7 @@ def observe(scenario, http_port):
 
 def main(code, http_port):
     assert Path(cluster.__file__).parents[1] == Path(code), "the code of the requested release must run"
-    # A new cluster withholds the features that would rule out a rollback.
+    # A new cluster of 0.8.0 withholds the features that would rule out a rollback.
     for output in moot("status", "--wait-healthy", "--timeout", "60"), moot("node", "finish-upgrade"):
         assert "error" not in output, output
 

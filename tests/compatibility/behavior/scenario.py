@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 
 class Scenario(NamedTuple):
-    """Pinned code, and the steps to take with it.
+    """Code, and the steps to take with it.
 
     name: the kind and the seed. Modules and spaces include it, so that scenarios can share a process and a cluster.
     files: the source, by path.
@@ -13,7 +13,6 @@ class Scenario(NamedTuple):
 
     name: str
     kind: str
-    edition: str
     files: dict
     steps: list
 

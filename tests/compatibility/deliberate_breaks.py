@@ -1,0 +1,16 @@
+"""The differences from the last release's surface that are intended. Empty the list at each release."""
+
+from __future__ import annotations
+
+from typing import Final
+
+HEADING: Final = "### Upgrading to 0.9"
+"""The section of the changelog that must name each break."""
+BREAKS: Final = {
+    "`moot space check`": r"(cli moot|json moot !) space check\b.* was removed",
+    "`moot node drop-indexes`": r"(cli|json) moot node drop-indexes\b.* was removed",
+    "the key `edition`": r"json moot .* lost \S*\.edition",
+    "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed",
+    "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed",
+}
+"""The changelog's words for each break, and a regular expression for what `surface.breaks` reports about it."""
