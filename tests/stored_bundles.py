@@ -6,3 +6,14 @@ from dataclasses import replace
 def stored(bundle, format, *, pinned=True):
     """The same files in a given format. Without a pin, they have the rules of format 5 at most."""
     return replace(bundle, format=format, marker=f"0.{format}".encode() if pinned else None)
+
+
+def simulate_stored(monkeypatch, format, *, pinned=True):
+    """Make the test kit deploy every class in a given format."""
+    from cluster.simulate import document
+
+    def files_of(cls, current=document.files_of):
+        files, root = current(cls)
+        return stored(files, format, pinned=pinned), root
+
+    monkeypatch.setattr(document, "files_of", files_of)

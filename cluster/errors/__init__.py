@@ -743,10 +743,6 @@ class UnsupportedPython(ConfigurationInvalid):
 # -- warnings --------------------------------------------------------------------------------------------------------
 
 
-class EditionWarning(UserWarning):
-    """The test kit's warning about code whose behavior depends on its edition. It is never raised as an exception."""
-
-
 __all__ = [
     "AnsweredError",
     "Applied",
@@ -766,7 +762,6 @@ __all__ = [
     "DocumentDeleted",
     "DocumentExists",
     "DocumentFrozen",
-    "EditionWarning",
     "FileGone",
     "ForeignArchive",
     "FormatTooNew",

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from importlib import import_module
@@ -21,7 +20,7 @@ from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final
+from typing import Final
 
 from cluster.documents.api.document import Document
 from cluster.documents.deploy.analysis import namespace_of
@@ -35,14 +34,14 @@ from cluster.documents.deploy.bundle import (
     origins,
 )
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import Loaded, deployable, warnings_about
-from cluster.documents.deploy.project import PYPROJECT, is_project, read_description, split_class
+from cluster.documents.deploy.new_code import Loaded, deployable
+from cluster.documents.deploy.project import PIN, PYPROJECT, is_project, read_description, split_class
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.typescript.building import build
-from cluster.errors import EditionWarning, InvalidBundle, TooLarge
+from cluster.errors import InvalidBundle, TooLarge
 from cluster.simulate.unbuilt_pages import local_bundle
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
@@ -51,8 +50,6 @@ _ORIGINS: Final[dict[str, dict[str, str]]] = {}
 """The author's files of each bundle, by its namespace and the file names of its modules. Those names differ from the files if
 the same code was first loaded elsewhere, for example by a simulated node.
 """
-_WARNED: Final[dict[Any, Any]] = {}
-"""The registry in which `warnings` notes what it has already shown."""
 
 
 def load(path: Path | str) -> type[Document]:
@@ -124,17 +121,6 @@ def source_file(cls: type) -> Path | None:
     return next((file for file in (Path(name), Path(origin)) if file.is_file()), None)
 
 
-def warn(program: DocumentProgram) -> None:
-    """Issue the warnings about a program. They never fail a test, even where warnings are errors."""
-    path, line = program.place_of("")
-    file = next((name for name, each in program.files.items() if each == path), path)
-    for message in warnings_about(program):
-        try:
-            warnings.warn_explicit(message, EditionWarning, file, line, registry=_WARNED)
-        except EditionWarning:
-            warnings.showwarning(message, EditionWarning, file, line)
-
-
 def inside(cls: type) -> str:
     """The name of a class's module inside its bundle."""
     assert cls.__module__.startswith(PREFIX), "it is a class of a loaded bundle"
@@ -145,7 +131,7 @@ def has_importable_document(project: Path) -> bool:
     """Whether a project's tests need a `BundleFinder`. Its description may only configure code below it."""
     members = read_description(project / PYPROJECT).members
     is_code = any((project / name).is_file() for name in (MANIFEST, "__init__.py"))
-    return is_project(project) and (is_code or not members.keys() <= {"edition", "settings"})
+    return is_project(project) and (is_code or not members.keys() <= {PIN, "settings"})
 
 
 class _Alias(Loader):

@@ -12,9 +12,6 @@ from cluster.pytest_plugin import RunChaos
 from cluster.replay.timeline import causes
 from tests.examples.players import Sale
 
-# The auction example pins no edition.
-pytestmark = pytest.mark.filterwarnings("ignore:.*the recipient of an ask loses it:cluster.errors.EditionWarning")
-
 
 @pytest.mark.slow
 def test_a_sale_is_secret_ends_in_time_and_is_paid(chaos: RunChaos) -> None:

@@ -1,6 +1,5 @@
 """Tickets that use the policy of an organization, which a ticket can also ask to change its agents."""
 
-# moot: edition = "0.8"
 from moot import Command, Document, Principal, anyone, field, on, read
 
 

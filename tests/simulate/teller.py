@@ -1,7 +1,5 @@
 """A document that keeps a secret, and tells something of it on the channel that its keeper chooses."""
 
-# moot: edition = "0.5"
-
 from datetime import timedelta
 
 from moot import (

@@ -6,15 +6,16 @@ from datetime import timedelta
 
 import pytest
 
+from cluster.documents.stored_formats.rules import INDEX_LIMITS
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.shard.indexes import indexer
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads import outdated, totals
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
+from tests.stored_bundles import simulate_stored
 
 GAMES = """
-# moot: edition = "0.5"
 from decimal import Decimal
 
 from cluster import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
@@ -176,8 +177,9 @@ def test_a_document_whose_export_fails_is_left_out_until_it_works(define: Define
     assert found.value["points"] == 2
 
 
-def test_pages_report_an_oversized_document_and_operators_learn_which(define: Define) -> None:
-    code = define('# moot: edition = "0.4"' + TITLES)
+def test_pages_report_an_oversized_document_and_operators_learn_which(define: Define, monkeypatch) -> None:
+    simulate_stored(monkeypatch, INDEX_LIMITS - 1)
+    code = define(TITLES)
     small = code.Book.simulate(by="ann@acme", key="small")
     large = small.beside(code.Book, by="ann@acme", key="large")
     found = small.find("Library.titles", by="ann@acme")

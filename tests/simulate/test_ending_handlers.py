@@ -12,7 +12,6 @@ from tests.simulate.conftest import Define
 from tests.simulate.lifetimes import HOUR, assert_ends_after, exists
 
 ROOM = """
-# moot: edition = "0.5"
 from datetime import timedelta
 from moot import Command, Document, Maybe, Principal, Tally, anyone, field, link, on, read
 

@@ -28,9 +28,6 @@ from cluster.replay.verify import replay
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
 
-# The auction example pins no edition.
-pytestmark = pytest.mark.filterwarnings("ignore:.*the recipient of an ask loses it:cluster.errors.EditionWarning")
-
 BEN = Principal("ben", "acme")
 
 

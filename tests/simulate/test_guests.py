@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.api.document import Document
+from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.runtime import ADOPT_CHANNEL
 from cluster.errors import InvalidBundle, PermissionDenied, UnknownChannel
 from cluster.foundation.guests import guest_named
@@ -14,6 +15,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.importing import load
 from tests.simulate.guest_source import SOURCE
+from tests.stored_bundles import simulate_stored
 
 
 def party(folder: Path, old: str = "", new: str = "") -> type[Document]:
@@ -66,8 +68,8 @@ class Cart(Document, guests=True):
 """
 
 
-def cart_of_a_guest(folder: Path, source: str = CART, edition: str = "0.5") -> Simulation:
-    (folder / "cart.py").write_text(source + (edition and f'# moot: edition = "{edition}"'))
+def cart_of_a_guest(folder: Path, source: str = CART) -> Simulation:
+    (folder / "cart.py").write_text(source)
     return load(folder / "cart.py").simulate(owner=guest_named("ann"))
 
 
@@ -88,13 +90,13 @@ def test_an_adoption_passes_the_gate_with_either_identity(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("source", "edition"),
-    [(CART, "0.4"), (CART, ""), (CART.replace(", guests=True", ""), "0.5")],
-    ids=["0.4", "no pin", "closed"],
+    ("source", "format", "pinned"),
+    [(CART, 4, True), (CART, 6, False), (CART.replace(", guests=True", ""), FORMAT, True)],
+    ids=["format 4", "unmarked", "closed"],
 )
-@pytest.mark.filterwarnings("ignore:.*an adoption runs only if:cluster.errors.EditionWarning")
-def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path: Path, source: str, edition: str) -> None:
-    cart = cart_of_a_guest(tmp_path, source, edition)
+def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path, monkeypatch, source, format, pinned):
+    simulate_stored(monkeypatch, format, pinned=pinned)
+    cart = cart_of_a_guest(tmp_path, source)
     with pytest.raises(PermissionDenied):
         cart.visitor("ann@acme").adopt_guest(cart.guest("ann"))
 

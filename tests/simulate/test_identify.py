@@ -60,9 +60,8 @@ HOUR = timedelta(hours=1)
 FOREVER_MS = 2**60
 
 
-def team_class(folder, old="", new="", edition="0.7"):
+def team_class(folder, old="", new=""):
     folder.mkdir(exist_ok=True)
-    (folder / "pyproject.toml").write_text(f'[tool.moot]\nedition = "{edition}"\n')
     (folder / "team.py").write_text(SOURCE.replace(old, new))
     return load(folder / "team.py")
 
@@ -205,19 +204,18 @@ def test_malformed_claims_are_not_logged(team, payload):
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "edition", "complaint"),
+    ("old", "new", "complaint"),
     [
-        ("", "", "0.6", "0.7"),
-        ("@on.identify", "@on.alarm\n    @on.identify", "0.7", "forge claims"),
-        ("@on.identify", "@on.message", "0.7", "Identity"),
-        ("@on.alarm", "@on.identify", "0.7", "two @on.identify"),
-        ("user: Identity", "user: str", "0.7", "the signature must be"),
-        ("def identified", "async def identified", "0.7", "is a flow"),
+        ("@on.identify", "@on.alarm\n    @on.identify", "forge claims"),
+        ("@on.identify", "@on.message", "Identity"),
+        ("@on.alarm", "@on.identify", "two @on.identify"),
+        ("user: Identity", "user: str", "the signature must be"),
+        ("def identified", "async def identified", "is a flow"),
     ],
 )
-def test_a_wrong_declaration_is_rejected(tmp_path, old, new, edition, complaint):
+def test_a_wrong_declaration_is_rejected(tmp_path, old, new, complaint):
     with pytest.raises(InvalidBundle, match=complaint):
-        team_class(tmp_path, old, new, edition).simulate()
+        team_class(tmp_path, old, new).simulate()
 
 
 def test_a_single_name_is_not_taken_for_a_list_of_groups(team):

@@ -1,12 +1,15 @@
-"""Tests that an index limit fails only a client's write, and that earlier editions keep their results."""
+"""Tests that an index limit fails only a client's write, and that earlier formats keep their results."""
 
 from contextlib import suppress
 from datetime import timedelta
 
 import pytest
 
+from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.stored_formats.rules import CLIENT_INDEX_LIMITS
 from cluster.errors import BudgetExceeded
 from cluster.simulate import load
+from tests.stored_bundles import simulate_stored
 
 SOURCE = """
 from datetime import timedelta
@@ -109,25 +112,22 @@ OTHERS = {
 }
 
 
-@pytest.fixture(scope="module", params=["0.6", "0.7"])
-def edition(request):
-    return request.param
-
-
 @pytest.fixture(scope="module")
-def ticket_class(edition, tmp_path_factory):
-    file = tmp_path_factory.mktemp("desk") / f"desk{edition[-1]}.py"
-    file.write_text(f'# moot: edition = "{edition}"\n{SOURCE}')
+def ticket_class(tmp_path_factory):
+    file = tmp_path_factory.mktemp("desk") / "desk.py"
+    file.write_text(SOURCE)
     return load(file)
 
 
 @pytest.mark.parametrize("case", WRITES | OTHERS)
-def test_from_edition_0_7_on_only_a_write_of_a_client_fails(ticket_class, edition, case):
+@pytest.mark.parametrize("format", [CLIENT_INDEX_LIMITS - 1, FORMAT])
+def test_only_a_write_of_a_client_fails(ticket_class, monkeypatch, format, case):
+    simulate_stored(monkeypatch, format)
     ticket = ticket_class.simulate(by=None, key=case)
     with suppress(BudgetExceeded):
         (WRITES | OTHERS)[case](ticket, ticket.visitor("ann@acme"))
     ticket.advance(timedelta(minutes=90))
 
-    takes_effect = edition == "0.7" and case in OTHERS
+    takes_effect = format == FORMAT and case in OTHERS
     assert ticket.find("Tickets.every").left_out == takes_effect
     assert any("export limit" in error for error in ticket.errors) != takes_effect, ticket.errors

@@ -14,9 +14,6 @@ from cluster.simulate.kit import TestKit
 from cluster.tools.local.examples import example
 from tests.cli.terminal import called
 
-# The auction example pins no edition.
-pytestmark = pytest.mark.filterwarnings("ignore:.*the recipient of an ask loses it:cluster.errors.EditionWarning")
-
 SELLER, ANN, BOB = "seller@acme", "ann@acme", "bob@acme"
 MINUTE_MS = 60_000
 
@@ -106,7 +103,7 @@ def test_all_documents_are_measured_and_listed(tmp_path: Path) -> None:
     imports = "from moot import Aggregate, Document, anyone, measure, read"
     one = "class One(Document):\n gate = anyone\n @read.export\n def it(self) -> int:\n  return 1"
     both = "class All(Aggregate, source=One.it):\n gate = anyone\n sum = measure.sum()\n listed = measure.index()"
-    (tmp_path / "one.py").write_text(f'# moot: edition = "0.5"\n{imports}\n{one}\n{both}\n')
+    (tmp_path / "one.py").write_text(f"{imports}\n{one}\n{both}\n")
     kit = TestKit(load(tmp_path / "one.py"))
     ask(kit, "beside", of=ask(kit, "simulate", key="a")["ok"], key="b")
     assert ask(kit, "aggregate", who=ANN, name="All", whole=True)["ok"]["value"] == {"sum": 2}, "as the package of 0.8.0 asks"

@@ -153,7 +153,6 @@ def test_an_allow_policy_follows_the_state(simulated: Simulate, exit: str, use: 
         bob.let(inside=False)
 
 
-@pytest.mark.filterwarnings("ignore:.*the recipient of an ask loses it:cluster.errors.EditionWarning")
 def test_a_stale_edit_has_no_text_for_an_outsider_who_answers_an_ask(simulated: Simulate) -> None:
     draft = simulated(DRAFT)
     ann = draft.visitor("ann@acme")
@@ -175,7 +174,6 @@ def test_a_stale_edit_has_no_text_for_an_outsider_who_answers_an_ask(simulated: 
         ("No(f'{[Card()]} is blocked')", "[Card(name='visa', ...)] is blocked"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:.*the string of a record omits:cluster.errors.EditionWarning")
 def test_the_text_of_a_record_has_only_its_public_fields(simulated: Simulate, refusal: str, text: str) -> None:
     with pytest.raises(Refused) as raised:
         simulated(BANK.format(refusal=refusal)).visitor("bob@acme").pay()

@@ -13,8 +13,9 @@ from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.errors import BudgetExceeded, Unavailable
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.simulate import Settings, load
+from tests.stored_bundles import simulate_stored
 
-SOURCE = """# moot: edition = "0.4"
+SOURCE = """
 from moot import Command, Document, Maybe, anyone, field, link, on, read
 
 class Menu(Document, space="menus"):
@@ -96,8 +97,9 @@ def test_each_request_of_a_batch_depends_on_the_links_of_its_own_route(restauran
     assert {each.id: each.failure and each.failure.reason for each in replies} == {1: None, 2: Unavailable.reason}
 
 
-def test_a_full_document_of_an_earlier_edition_stores_a_link_update(restaurant):
-    booth, menu = restaurant
+def test_a_full_document_of_format_4_stores_a_link_update(request, monkeypatch):
+    simulate_stored(monkeypatch, 4)
+    booth, menu = request.getfixturevalue("restaurant")
     guest = booth.visitor("ann@acme")
     for size in (200, 20, 1):
         with suppress(BudgetExceeded):

@@ -13,9 +13,6 @@ from tests.simulate.desk import Org, Ticket
 from tests.simulate.mutual import Buyer, Stall
 from tests.simulate.scales import Display, Lettered, Scales
 
-# The simulator's mirror document pins no edition.
-pytestmark = pytest.mark.filterwarnings("ignore:.*can read the link mirror fails:cluster.errors.EditionWarning")
-
 
 def test_nothing_passes_between_partitioned_documents_until_the_partition_heals() -> None:
     echo = Echo.simulate()

@@ -1,4 +1,4 @@
-"""Tests that only the viewers that may see a presence field appear in it, and that older code keeps its one-way presence."""
+"""Tests that only the viewers that may see a presence field appear in it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cluster.simulate import load
 SOURCE = """
 from moot import Command, Document, OrderedSet, Presence, Principal, Record, anyone, field, on, read
 
-class {record}(Record):
+class Cursor(Record):
     at: int
 
 class Stage(Document):
@@ -23,7 +23,7 @@ class Stage(Document):
     def is_member(self, who: Principal) -> bool:
         return who in self.members
 
-    awareness: Presence[{record}] = field.visible(is_member)
+    awareness: Presence[Cursor] = field.visible(is_member)
 
     @on.message
     def toggle(self, ctx: Command) -> None:
@@ -36,14 +36,8 @@ PEOPLE = ("ann@acme", "ben@acme", "cy@acme")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("record", "edition", "is_mutual"),
-    [("Cursor", "0.6", True), ("YAwareness", None, True), ("YAwareness", "0.5", True), ("Cursor", None, False)],
-)
-def test_presence_follows_the_policy_through_any_changes(tmp_path, record, edition, is_mutual):
-    (file := tmp_path / "stage.py").write_text(SOURCE.format(record=record))
-    if edition:
-        (tmp_path / "pyproject.toml").write_text(f'[tool.moot]\nedition = "{edition}"\n')
+def test_presence_follows_the_policy_through_any_changes(tmp_path):
+    (file := tmp_path / "stage.py").write_text(SOURCE)
     stage, source = load(file).simulate(by=PEOPLE[0]), random.Random(1)
     watches = {who: stage.visitor(who).watch() for who in PEOPLE}
     members, values = set(), {}
@@ -63,9 +57,9 @@ def test_presence_follows_the_policy_through_any_changes(tmp_path, record, editi
                 watches[who].close()
                 watches[who] = stage.visitor(who).watch()
         stage.advance(timedelta(seconds=1))  # a connection's updates are rate limited
-        shown = {who: value for who, value in values.items() if who in members or not is_mutual}
+        shown = {who: value for who, value in values.items() if who in members}
         for viewer, watch in watches.items():
             seen = {name.partition("#")[0]: value for name, value in watch.view["awareness"].items()}
             assert seen == (shown if viewer in members else {}), (step, who, action)
-            if is_mutual and action == "set" and who not in members:
+            if action == "set" and who not in members:
                 assert not any(b'"at":%d}' % step in each for each in watch.received), "it was not shown even briefly"

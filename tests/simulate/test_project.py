@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli.space.deploy import read_bundle
-from cluster.errors import BudgetExceeded, EditionWarning, InvalidBundle
+from cluster.errors import BudgetExceeded, InvalidBundle
 from cluster.simulate import load
 from cluster.simulate.importing import local_loader
 from cluster.simulate.project import Project
@@ -25,9 +25,7 @@ def spaces_of(folder: Path) -> list[str]:
     [
         ('document = "wiki"', ["search", "wiki"]),
         ('document = "wiki:Page"', ["wiki", "search"]),
-        ('document = "wiki:Page"\nedition = "0.6"', ["wiki", "search"]),
-        ('document = "wiki:Page"\nedition = "0.5"\nsettings.search.history_days = 1', ["wiki"]),
-        ('document = "wiki"\nedition = "0.5"', ["search", "wiki"]),
+        ('document = "wiki:Page"\nsettings.search.history_days = 1', ["wiki", "search"]),
         ('document = "wiki:Page"\nspaces = ["wiki:Search"]', ["wiki", "search"]),
         ('document = "wiki"\nspaces = ["office.py:Desk"]', ["search", "wiki", "desk"]),
         ('document = "wiki"\rspaces = ["office.py"]\r', ["search", "wiki", "desk", "chair"]),
@@ -64,18 +62,13 @@ def test_invalid_settings_are_reported_with_their_file(tmp_path: Path, settings:
         ("wiki.history_days = 30", "{}", "wiki under `settings`"),
         ("zzz = 1", "{}", "its keys are document"),
         ("[moot.settings]\nhistory_days = 30", "{}", "misplaced"),
-        ("", '{"//": "a comment", "editon": "0.5"}', "package.json.*did you mean edition"),
+        ("", '{"//": "a comment", "setings": {}}', "package.json.*did you mean settings"),
         ("", '{"spaces": []}', "reads it from pyproject.toml"),
     ],
 )
-def test_an_ineffective_key_warns_until_edition_0_7_rejects_it(tmp_path, line, package, advice):
+def test_an_ineffective_key_is_rejected(tmp_path, line, package, advice):
     (tmp_path / "package.json").write_text(f'{{"moot": {package}}}')
-    write_wiki(tmp_path, f'document = "wiki:Page"\nedition = "0.6"\n{line}')
-    with pytest.warns(EditionWarning, match=advice) as caught:
-        load(tmp_path).simulate()
-    assert Project.read(tmp_path).warnings == (str(caught.pop(EditionWarning).message),)
-
-    write_wiki(tmp_path, f'document = "wiki:Page"\nedition = "0.7"\n{line}')
+    write_wiki(tmp_path, f'document = "wiki:Page"\n{line}')
     for use in (Project.read, lambda path: load(path).simulate()):
         with pytest.raises(InvalidBundle, match=advice):
             use(tmp_path)
@@ -114,15 +107,3 @@ def test_only_a_deployment_needs_the_page_that_a_script_builds(tmp_path: Path) -
     assert called("space", "schema", ".", "--format", "typescript", cwd=tmp_path).code == 0
     with pytest.raises(InvalidBundle, match="has no file"):
         Project.read(tmp_path, read_bundle).classes(local_loader(tmp_path))
-
-
-@pytest.mark.parametrize(
-    ("comment", "description", "is_explicit"),
-    [("", "", False), ('# moot: edition = "0.5"\n', "", True), ("", 'edition = "0.5"', True)],
-)
-def test_a_project_is_pinned_by_its_description_or_its_code(tmp_path: Path, comment, description, is_explicit) -> None:
-    save(tmp_path / "game.py", "Lobby")
-    (tmp_path / "game.py").write_text(comment + (tmp_path / "game.py").read_text())
-    (tmp_path / "pyproject.toml").write_text(f'[tool.moot]\ndocument = "game.py"\n{description}\n')
-    project = Project.read(tmp_path)
-    assert (project.pin is not None, project.is_explicit) == (is_explicit, is_explicit)

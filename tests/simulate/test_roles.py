@@ -9,7 +9,7 @@ from cluster.simulate import Leak, assert_hidden
 from tests.simulate.roles_desk import Organization, Ticket
 
 AGENT, CUSTOMER = "al@acme", "cy@acme"
-ASKING = """# moot: edition = "0.8"
+ASKING = """
 from datetime import timedelta
 from moot import Command, Document, Maybe, Principal, anyone, field, on, read
 

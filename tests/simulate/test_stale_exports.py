@@ -131,7 +131,7 @@ WIDENED = {
     "index": (GIFTS, GIFTS + '    names = measure.index("name")\n'),
     "search": (
         GIFTS + "    all = measure.index()\n",
-        GIFTS + '    all = measure.index(words="name")\n# moot: edition = "0.6"\n',
+        GIFTS + '    all = measure.index(words="name")\n',
     ),
     "gate": (TOP.replace("    gate = anyone\n    total", FOR_BOSS), TOP),
     "listing": (GIFTS, GIFTS.replace("    donor:", "    listing = anyone\n    donor:")),
@@ -152,7 +152,6 @@ def masked(source: str) -> str:
 
 
 @pytest.mark.parametrize("widened", WIDENED)
-@pytest.mark.filterwarnings("ignore:.*an export too large for its index:cluster.errors.EditionWarning")
 def test_an_aggregate_that_exposes_more_omits_what_older_code_exported(define: Define, widened: str) -> None:
     before, after = WIDENED[widened]
     gift = define(HEAD + before).Gift.simulate()

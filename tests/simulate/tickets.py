@@ -1,6 +1,6 @@
 """The source of a document whose words and tag its owner can search, although no row shows them."""
 
-TICKETS = """# moot: edition = "0.6"
+TICKETS = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, measure, on, read
 
 class Entry(Record):

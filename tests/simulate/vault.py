@@ -1,7 +1,5 @@
 """A document that keeps a secret and exposes it in one place. The secret is either sent or dealt at random."""
 
-# moot: edition = "0.5"
-
 from datetime import timedelta
 
 from moot import (

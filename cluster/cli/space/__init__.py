@@ -7,6 +7,7 @@ deploy.py          `moot space deploy`, `rollback`, `retry`
 check.py           `moot space deploy --check`
 code.py            loads code on this machine, and fetches the code of a space
 restore_code.py    `moot space restore-code`
+rebuilding.py      rebuilds the bundles that a source may have given
 restore_fields.py  `moot space restore-fields`
 explain.py         `moot space explain`
 schema.py          `moot space schema`

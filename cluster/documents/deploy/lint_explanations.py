@@ -417,10 +417,10 @@ _MODULES: Final = (
         _class("gate = anyone"),
     ),
     Explanation(
-        "edition",
-        "A feature that the pinned edition does not have, or an unknown edition",
-        "a pin of a later edition",
-        "Nodes of the pinned edition's release must be able to run the code.",
+        "pin",
+        "A comment or project key that asks for the rules of an earlier release",
+        "no pin, after the steps in the changelog",
+        "All code gets the same rules, and some of them differ from those that it asks for.",
     ),
     Explanation(
         "manifest",

@@ -1,41 +1,86 @@
-"""Rejects the edition pins of releases before 0.8. The pin that the guides of 0.8 teach has no effect."""
+"""Rejects source that pins the rules of an earlier release, because it would silently get other rules than it asks for.
+
+The pin that the guides of release 0.8 teach has no effect, in any of its places:
+
+    # moot: edition = "0.8"          a comment in a Python file
+    edition = "0.8"                  under [tool.moot] in pyproject.toml
+    "edition": "0.8"                 under "moot" in package.json
+"""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path, PurePath
 from typing import Final
 
-from cluster.documents.deploy.project import nearest_with
+from cluster.documents.deploy.project import PACKAGE_JSON, PIN, PYPROJECT, enclosing, members_in, mentions
+from cluster.documents.http.static_files import is_static
+from cluster.documents.source import utf8_source
 from cluster.errors import InvalidBundle
+from cluster.foundation.text_files import text_of, toml_of
 
-EDITIONS: Final = {format: f"0.{format}" for format in range(1, 9)}
-"""The release that introduced each bundle format."""
-NEWEST: Final = "0.8"
-
-_COMMENT: Final = re.compile(rb"""(?:^|\r)#[ \t]*moot:[ \t]*edition\b[ \t="']*([^\s"']*)""", re.MULTILINE)
-
-
-def check_comment(source: bytes, where: object) -> bool:
-    """Return whether a Python file has a pin. Raises InvalidBundle if it is an earlier one."""
-    found = _COMMENT.search(source)
-    if found is not None:
-        line = source.count(b"\n", 0, found.start()) + 1
-        _check(found[1].decode(errors="replace"), f"{where}:{line}")
-    return found is not None
+_ACCEPTED: Final = "0.8"
+_COMMENT: Final = re.compile(rb"#[ \t]*moot:[ \t]*(edition\b.*)")
+_FINDING: Final = (
+    "pin: all code gets the same rules, so a pin cannot select others; "
+    'delete it, follow "Upgrading to 0.9" in the changelog, and run your tests and `moot deploy --check`'
+)
 
 
-def check_project(code: Path) -> None:
-    """Raise InvalidBundle if the nearest project around a file or package has an earlier pin."""
-    if found := nearest_with("edition", code):
-        _check(str(found.members["edition"]), found.file)
+def check_pins(files: Mapping[str, bytes], code: Path | None = None) -> None:
+    """Raise InvalidBundle with each file that has another pin than the accepted one.
+
+    files: the author's files, by their paths in the bundle.
+    code: their file or directory, if they are on this machine. The project files around it are checked too.
+    """
+    descriptions = _descriptions_among(files) if code is None else _descriptions_around(code)
+    lines = {file: _line_in_description(Path(file), content) for file, content in descriptions}
+    lines |= {path: _line_in_source(files[path]) for path in files if path.endswith(".py") and not is_static(path)}
+    if found := [f"{file}:{line}: {_FINDING}" for file, line in sorted(lines.items()) if line]:
+        raise InvalidBundle("\n".join(found), findings=len(found), first="pin")
 
 
-def _check(edition: str, where: object) -> None:
-    if edition != NEWEST:
-        raise InvalidBundle(
-            f"{where}: edition: Moot no longer has editions, so this code cannot keep the rules of {edition}. Delete the pin. "
-            'Then read "Upgrading to 0.9" in the changelog, and run your tests and `moot deploy --check`',
-            findings=1,
-            first="edition",
-        )
+def _line_in_source(source: bytes) -> int:
+    """Return the line of the first pin to reject, or 0."""
+    for number, line in enumerate(utf8_source(source).splitlines(), 1):
+        comment = _COMMENT.match(line)
+        if comment is not None and not _is_accepted(comment[1]):
+            return number
+    return 0
+
+
+def _is_accepted(assignment: bytes) -> bool:
+    try:
+        return toml_of(assignment).get(PIN) == _ACCEPTED
+    except (ValueError, RecursionError):
+        return False
+
+
+def _descriptions_among(files: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
+    for path, content in files.items():
+        if PurePath(path).name in (PYPROJECT, PACKAGE_JSON) and not is_static(path):
+            yield path, content
+
+
+def _descriptions_around(code: Path) -> Iterator[tuple[str, bytes]]:
+    for folder in enclosing(code):
+        for file in (folder / PYPROJECT, folder / PACKAGE_JSON):
+            with suppress(OSError):
+                yield str(file), file.read_bytes()
+
+
+def _line_in_description(file: Path, content: bytes) -> int:
+    """Return the line of a pin to reject, or 0. Raises InvalidBundle if a file that may have one cannot be parsed."""
+    if not mentions(content, "moot", PIN) or members_in(file, content).get(PIN) in (None, _ACCEPTED):
+        return 0
+
+    # The parsers report no positions, and other tables may have the same key. The pin is where renaming it removes it.
+    text = text_of(content)
+    for found in re.finditer(PIN, text):
+        before = text[: found.end()].encode()
+        with suppress(InvalidBundle):
+            if PIN not in members_in(file, before + b"_" + text[found.end() :].encode()):
+                return len(before.splitlines())
+    return 1

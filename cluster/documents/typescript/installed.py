@@ -14,14 +14,19 @@ RELEASE_MIN: Final = (0, 8)
 """An earlier package would build documents with other rules than the current ones."""
 
 
-def find_package(project: Path) -> Path:
-    """Return the package that Node.js would find from a directory. Raises InvalidBundle if it is missing or too old."""
+def nearest_package(project: Path) -> Path:
+    """Return the package that Node.js would find from a directory. Raises InvalidBundle if it is missing."""
     here = project.resolve()
     candidates = (directory / PACKAGE for directory in (here, *here.parents))
     package = next((each for each in candidates if (each / "package.json").is_file()), None)
     if package is None:
         raise InvalidBundle(f"the packages of {project} are not installed: npm install")
+    return package
 
+
+def find_package(project: Path) -> Path:
+    """Like `nearest_package`, but also raises InvalidBundle if the package is too old."""
+    package = nearest_package(project)
     version = _read_version(package)
     release = re.match(r"([0-9]+)\.([0-9]+)\.", version)
     if release is None or (int(release[1]), int(release[2])) < RELEASE_MIN:

@@ -28,7 +28,8 @@ async def restore_bundles(addresses: Sequence[NodeRoute], candidates: Iterable[b
         hashes = ", ".join(each.hex()[:12] for each in sorted(lost))
         raise InvalidRequest(
             f"this source does not build the lost code ({hashes}); use exactly the files that were deployed, and name "
-            "the class (FILE.py:Class) if the deployment did"
+            "the class (FILE.py:Class) if the deployment did. If the code is from another release, use the CLI of the release "
+            "that deployed it, because a bundle may include files of that release, such as a base class"
         )
     for code_hash, bundle in matches.items():
         for fields in code_fields(bundle):

@@ -152,49 +152,23 @@ def write_pair(folder, name, description):
     return file
 
 
-def test_an_early_pin_adds_nothing_and_names_the_undo_of_what_was_added(moot, tmp_path):
-    def deployed(description='edition = "0.5"'):
-        write_pair(tmp_path, "early", description)
-        done = moot("deploy", "--json").json
-        return done["spaces"], [each.partition(": moot ")[2].split() for each in done["warnings"] if ": moot " in each]
-
-    def pages():
-        return moot("space", "settings", "early-search", "--json").json["settings"]["page_spaces"]
-
-    assert list(deployed()[0]) == ["early"]
-    assert deployed("")[1] == [], "without a pin, this deploys what release 0.6.0 deployed with one"
-    spaces, (delete, close) = deployed()
-    assert (spaces["early-search"]["changed"], pages()) == (True, ["early"])
-    assert moot(*close).code == 0
-    assert (deployed()[1], pages()) == ([delete], None)
-
-    moot("space", "settings", "early-search", "--set", "page_spaces=early,other")
-    assert moot(*deployed()[1][1]).code == 0
-    assert pages() == ["other"]
-
-    assert moot(*delete, "--yes", "--wait", "0").code == 0
-    spaces, commands = deployed()
-    assert (list(spaces), commands) == (["early"], [])
-
-
 def test_an_owner_deploys_beside_a_space_that_it_may_not_inspect(moot, tmp_path):
     moot("authority", "add", "teams", "--cluster")
     moot("access", "grant", "ci@teams", "owner:owned", "--reason", "deployments")
     moot("token", "create", "ci@teams", "--ttl", "1h", "--context", str(tmp_path / "ci.toml"))
-    for edition, options in (("0.5", ()), ("0.7", ("--check",)), ("0.7", ())):
-        write_pair(tmp_path, "owned", f'edition = "{edition}"')
+    write_pair(tmp_path, "owned", "")
+    for options in ((), ("--check",), ()):
         assert list(moot("deploy", "--json", "--context", str(tmp_path / "ci.toml"), *options).json["spaces"]) == ["owned"]
 
 
 def test_a_check_shows_what_a_deployment_changes_and_changes_nothing(moot, tmp_path):
     run = partial(moot, "deploy", "--json", "--host", "Dry.localhost")
-    file = write_pair(tmp_path, "dry", 'editon = "0.5"\nsettings.dry.http_origins = ["https://b.example", "https://a.example"]')
+    file = write_pair(tmp_path, "dry", 'settings.dry.http_origins = ["https://b.example", "https://a.example"]')
     check = run("--check")
     assert check.code == 0, "the message resolves against the new code of its target"
-    assert "did you mean edition" in check.json["warnings"][0]
     changes = {space: row["changes"] for space, row in check.json["spaces"].items()}
-    assert set(changes["dry"]) == {"code", "edition", "page", "hosts", "http_origins"}
-    assert set(changes["dry-search"]) == {"code", "edition", "guests", "page_spaces"}
+    assert set(changes["dry"]) == {"code", "page", "hosts", "http_origins"}
+    assert set(changes["dry-search"]) == {"code", "guests", "page_spaces"}
     assert 'page_spaces: none -> ["dry"] (access)' in moot("deploy", "--check").out
     assert moot("space", "show", "dry").code == moot("space", "show", "dry-search").code == 4
 

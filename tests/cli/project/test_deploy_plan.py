@@ -7,10 +7,12 @@ import json
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
+from cluster.documents.deploy.wider_access import CONSENT, refusal
 from cluster.errors import PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
+from tests.stored_bundles import stored
 
 HEAD = "from moot import Command, Document, anyone, link, on, read\n"
 WIKI = f"""{HEAD}
@@ -39,6 +41,7 @@ class Registry(StubCluster):
     """A cluster that stores code and settings, and accepts every deployment.
 
     code: the bundle of each space, in the order of their first deployments.
+    restamped: the bundle that a space had before it was restamped.
     hidden: the spaces that the caller may not inspect.
     dropped: the fields that each deployment drops.
     """
@@ -48,11 +51,12 @@ class Registry(StubCluster):
         self.code = {}
         self.settings = {}
         self.timeline = [{}]
+        self.restamped = {}
         self.hidden = set()
         self.dropped = []
         self.answers |= {
             "GetSpace": self._describe,
-            "GetBundle": lambda request: {"bundle": {code_hash(each): each for each in self.code.values()}[request.code_hash]},
+            "GetBundle": self._bundle,
             "ListSpaces": lambda _: {"spaces": [self._row(name, bundle) for name, bundle in self.code.items()]},
             "DeploySpace": self._deploy,
             "GetSpaceSettings": self._settings_of,
@@ -62,13 +66,13 @@ class Registry(StubCluster):
     def describe(self, description):
         (self.folder / "pyproject.toml").write_text(f"[tool.moot]\n{description}")
 
-    def write_wiki(self, description="", edition="0.7"):
+    def write_wiki(self, description=""):
         """Write a project whose main class has a page, and sends to the other class in its code."""
         (self.folder / "wiki/static").mkdir(parents=True)
         (self.folder / "wiki/static/index.html").write_text("<p>Hello</p>")
         (self.folder / "wiki/__init__.py").write_text(WIKI)
         (self.folder / "wiki/words.py").write_text("")
-        self.describe(f'document = "wiki:Page"\nedition = "{edition}"\n{description}')
+        self.describe(f'document = "wiki:Page"\n{description}')
 
     def offered(self, space):
         """The short hash of the code that was last checked or deployed for a space."""
@@ -83,7 +87,14 @@ class Registry(StubCluster):
         if request.space not in self.code:
             return UnknownSpace("no such space")
         row = self._row(request.space, self.code[request.space])
-        return {"space": row, "timeline": [{"code_hash": row["code_hash"], **each} for each in self.timeline]}
+        timeline = [{"code_hash": row["code_hash"], **each} for each in self.timeline]
+        if request.space in self.restamped:
+            timeline.insert(0, {"code_hash": code_hash(self.restamped[request.space])})
+        return {"space": row, "timeline": timeline}
+
+    def _bundle(self, request):
+        bundles = [*self.code.values(), *self.restamped.values()]
+        return {"bundle": next(each for each in bundles if code_hash(each) == request.code_hash)}
 
     def _deploy(self, request):
         changed = self.code.get(request.space) != request.bundle
@@ -115,14 +126,12 @@ def test_a_check_lists_every_change_marks_those_of_access_and_makes_none(cluster
     assert rows_in(done.out) == [
         "wiki would change",
         f'code: none -> "{cluster.offered("wiki")}"',
-        'edition: none -> "0.7"',
         'page: none -> "/static/index.html" (access)',
         'http_origins: none -> ["https://a.example"] (access)',
         'hosts: none -> ["wiki.localhost"] (access)',
         "nothing would differ in 0 documents",
         "search would change",
         f'code: none -> "{cluster.offered("search")}"',
-        'edition: none -> "0.7"',
         "guests: none -> true (access)",
         "steps_max: none -> 5000",
         'page_spaces: none -> ["wiki"] (access)',
@@ -176,18 +185,15 @@ def test_a_check_fails_if_one_space_breaks_a_link_from_outside_the_project(clust
 
 
 @pytest.mark.parametrize(
-    ("edition", "holder", "deployed", "warning"),
+    ("holder", "deployed", "warning"),
     [
-        ("0.7", "project", ["search", "wiki"], None),
-        ("0.7", "another project", ["wiki"], "search keeps the code of another project"),
-        ("0.7", "another owner", ["wiki"], "search keeps the code of another project"),
-        ("0.5", "nobody", ["wiki"], "wiki needs the class Search, but neither the project nor the cluster has its space"),
-        ("0.5", "project", ["search", "wiki"], "search is already deployed and stays updated"),
-        ("0.5", "another project", ["wiki"], None),
+        ("project", ["search", "wiki"], None),
+        ("another project", ["wiki"], "search keeps the code of another project"),
+        ("another owner", ["wiki"], "search keeps the code of another project"),
     ],
 )
-def test_an_unlisted_class_is_deployed_only_to_a_space_of_its_own_project(cluster, edition, holder, deployed, warning):
-    cluster.write_wiki(edition=edition)
+def test_an_unlisted_class_is_deployed_only_to_a_space_of_its_own_project(cluster, holder, deployed, warning):
+    cluster.write_wiki()
     if holder == "project":
         cluster.code["search"] = from_path(cluster.folder / "wiki:Search").encode()
     elif holder == "another project":
@@ -199,31 +205,10 @@ def test_an_unlisted_class_is_deployed_only_to_a_space_of_its_own_project(cluste
     assert [each[: len(warning or "")] for each in done["warnings"]] == ([warning] if warning else [])
 
 
-@pytest.mark.parametrize(
-    ("admitted", "option"),
-    [(["wiki"], "--reset page_spaces"), (["other", "wiki"], "--set page_spaces=other"), (["other"], None)],
-)
-def test_an_early_edition_admits_no_pages_and_says_how_to_close_a_space_that_does(cluster, admitted, option):
-    cluster.write_wiki('spaces = ["wiki:Search"]', edition="0.5")
-    cluster.code["search"] = from_path(cluster.folder / "wiki:Search").encode()
-    cluster.settings["search"] = {"page_spaces": admitted}
-    warning = (
-        "search stays open to the pages of wiki, although the project's edition does not grant that. To keep it open, "
-        f"declare page_spaces in its settings. To close it: moot space settings search {option}"
-    )
-    if admitted == ["wiki"]:
-        assert warning in rows_in(cluster.moot("deploy").out)
-    else:
-        assert cluster.moot("deploy --json").json["warnings"] == ([warning] if option else [])
-    assert cluster.settings == {"search": {"page_spaces": admitted}}
-
-
-def test_misspelled_keys_and_omitted_files_are_warned_of_once(cluster):
+def test_omitted_files_are_warned_of_once(cluster):
     cluster.write_wiki()
-    cluster.describe('document = "wiki:Page"\nsetings = 1')
     (cluster.folder / "wiki/static/.env").write_text("")
-    printed = cluster.moot("deploy").out
-    assert (printed.count("did you mean settings"), printed.count("static/.env is not deployed")) == (1, 1)
+    assert cluster.moot("deploy").out.count("static/.env is not deployed") == 1
 
 
 def test_nothing_is_deployed_if_a_message_would_have_no_target(cluster):
@@ -261,3 +246,54 @@ def test_nothing_is_deployed_if_fields_would_be_lost_without_consent(cluster):
     cluster.dropped = ["title"]
     assert cluster.moot("deploy hall.py --json").json["error"]["next"] == "write was= on renamed fields; or --drop-fields"
     assert cluster.code == {}
+
+
+@pytest.mark.parametrize("is_restamped", [False, True])
+def test_a_project_of_format_5_gains_spaces_and_page_access_only_with_consent(cluster, is_restamped):
+    cluster.write_wiki()
+    files = from_path(cluster.folder)
+    cluster.code["wiki"] = stored(files, 5).encode()
+    if is_restamped:
+        cluster.restamped["wiki"], cluster.code["wiki"] = cluster.code["wiki"], files.encode()
+    before = dict(cluster.code)
+
+    refused = cluster.moot("deploy --json")
+    _, space, pages, consent = refused.json["error"]["message"].splitlines()
+    assert "would gain the space search" in space
+    assert "the pages of wiki could start to use the space search" in pages
+    assert "--force" in consent
+    checked = cluster.moot("deploy --check --json")
+    assert (refused.code, checked.code, checked.json["warnings"]) == (Exit.REFUSED, Exit.DONE, [space, pages, consent])
+    assert (cluster.code, cluster.settings) == (before, {})
+
+    assert cluster.moot("deploy --force --json").json["warnings"] == [space, pages]
+    assert cluster.settings == {"search": {"page_spaces": ["wiki"]}}
+    assert cluster.moot("deploy --json").json["warnings"] == []
+
+
+@pytest.mark.parametrize(
+    ("format", "description"), [(6, ""), (5, 'spaces = ["wiki:Search"]\nsettings.search.page_spaces = []')]
+)
+def test_a_project_that_the_rules_give_nothing_needs_no_consent(cluster, format, description):
+    cluster.write_wiki(description)
+    cluster.code["wiki"] = stored(from_path(cluster.folder), format).encode()
+    assert list(cluster.moot("deploy --json").json["spaces"]) == ["search", "wiki"]
+
+
+@pytest.mark.parametrize(
+    ("command", "spaces"), [("deploy hall.py", ["hall", "porch"]), ("space deploy hall hall.py:Hall", ["hall"])]
+)
+def test_all_that_the_cluster_finds_exposed_is_listed_before_anything_is_deployed(cluster, command, spaces):
+    def deploy(request):
+        exposed = [f"{request.space} would serve more"]
+        return cluster._deploy(request) | {"warnings": exposed} if request.force else refusal(exposed)
+
+    (cluster.folder / "hall.py").write_text(HEAD + empty("Hall") + empty("Porch"))
+    cluster.answers["DeploySpace"] = deploy
+    exposed = [f"{space} would serve more" for space in spaces]
+    assert cluster.moot(f"{command} --json").json["error"]["message"].splitlines()[1:] == [*exposed, CONSENT]
+    checked = cluster.moot(f"{command} --check")
+    assert {*exposed, CONSENT} <= set(rows_in(checked.out))
+    assert (checked.code, cluster.code) == (Exit.DONE, {})
+    assert cluster.moot(f"{command} --force --json").json["warnings"] == exposed
+    assert sorted(cluster.code) == spaces

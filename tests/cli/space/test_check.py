@@ -26,7 +26,7 @@ def test_a_check_reads_the_versions_in_between_and_says_why_the_new_code_fails(m
     history = notes.history()
     (first,) = map(bytes.fromhex, history["bundles"])
     second = from_source(CODE.format(version=2, divisor=1)).encode()
-    (tmp_path / "next.py").write_text(f'# moot: edition = "0.5"\n{CODE.format(version=3, divisor=0)}')
+    (tmp_path / "next.py").write_text(CODE.format(version=3, divisor=0))
 
     cluster = StubCluster(monkeypatch, tmp_path)
     cluster.keys = ["document"]

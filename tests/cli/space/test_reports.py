@@ -116,16 +116,20 @@ def test_a_proto_file_comes_with_warnings_about_names_that_break_stubs(cluster):
     )
 
 
-def test_a_deployment_reports_its_code_edition_and_warnings(cluster):
-    (cluster.folder / "chat.py").write_text("from moot import Document, anyone\nclass Chat(Document):\n    gate = anyone\n")
-    (cluster.folder / "pyproject.toml").write_text('[tool.moot]\ndocument = "chat.py"\nsetings = 1')
+def test_a_deployment_reports_its_code_and_warnings(cluster):
+    (cluster.folder / "chat/static").mkdir(parents=True)
+    (cluster.folder / "chat/static/.env").write_text("")
+    (cluster.folder / "chat/__init__.py").write_text(
+        "from moot import Document, anyone\nclass Chat(Document):\n    gate = anyone\n"
+    )
+    (cluster.folder / "pyproject.toml").write_text('[tool.moot]\ndocument = "chat"')
     cluster.answers["GetSpace"] = UnknownSpace("no such space")
     cluster.answers |= {"DeploySpace": {"space": CHAT, "changed": True}, "ListSpaces": {}}
     warning, result, *_ = rows_in(cluster.moot("space deploy chat .").out)
-    assert "did you mean settings" in warning
+    assert "static is not deployed" in warning
     assert result == f"chat runs {code_hash(cluster.asked('DeploySpace')[-1].bundle).hex()[:12]} now (deployment 3)"
     done = cluster.moot("space deploy chat . --json").json
-    assert (done["changed"], done["edition"], done["warnings"], done["urls"]) == (True, "0.5", [warning], [])
+    assert (done["changed"], done["warnings"], done["urls"]) == (True, [warning], [])
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tests.cli.operated_node import operated_node
 
 pytestmark = pytest.mark.slow
 
-CODE = """# moot: edition = "0.7"
+CODE = """
 from moot import Command, Document, Record, Table, anyone, field, on
 
 class Item(Record):

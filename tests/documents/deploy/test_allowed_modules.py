@@ -8,6 +8,7 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.stored_formats.rules import EXTENDED_IMPORTS, FIRST_FORMAT, FULL_METERING, SHADOWED_MODULES
 from cluster.errors import InvalidBundle
+from tests.stored_bundles import stored
 
 DOCUMENT = b"from cluster import Document, anyone\nclass Box(Document):\n    gate = anyone\n"
 
@@ -26,7 +27,7 @@ def test_a_name_exists_exactly_from_the_format_that_added_it():
 
 
 def load(files, format):
-    return BundleLoader().load(Bundle("box", tuple(sorted(files.items()))).pinned(format).encode())
+    return BundleLoader().load(stored(Bundle("box", tuple(sorted(files.items()))), format).encode())
 
 
 def test_a_module_that_a_package_shadows_is_ignored():

@@ -13,6 +13,7 @@ from cluster.documents.local_time.rules import RULES_FILE
 from cluster.ids import DocumentId
 from tests.documents.conftest import loaded
 from tests.seeds import tiered
+from tests.stored_bundles import stored
 
 SOURCE = """
 from moot import Aggregate, Command, Document, Record, anyone, field, measure, on, read
@@ -113,7 +114,7 @@ def test_everything_but_static_files_counts(module):
         bundle, compute = Bundle("document", files), manifest_fingerprints
     assert compute(with_file(bundle, "document/static/page.css", b"")) == compute(bundle)
 
-    others = [bundle.pinned(FORMAT), replace(bundle, format=4), replace(bundle, entry="document:Other")]
+    others = [stored(bundle, FORMAT, pinned=False), stored(bundle, 4), replace(bundle, entry="document:Other")]
     others += [with_file(bundle, path, content.replace(b"1", b"2")) for path, content in (*bundle.files, (RULES_FILE, b""))]
     for other in others:
         assert not set(compute(other)) & set(compute(bundle))
@@ -173,4 +174,4 @@ def test_the_other_files_of_a_manifest_count_for_its_code_but_not_for_its_export
 
 def test_a_program_has_the_fingerprints_of_its_bundle():
     source = SOURCE + "# not loaded before"
-    assert loaded(source).fingerprints == fingerprints_of(from_source(source, name="document").pinned(FORMAT))
+    assert loaded(source).fingerprints == fingerprints_of(from_source(source, name="document"))

@@ -22,8 +22,8 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WITHOUT_EXAMPLE = {"edition", "manifest", "module"}
-"""Codes about pins and about documents in WebAssembly. The tests of editions and tests/documents/wasm break these rules."""
+WITHOUT_EXAMPLE = {"pin", "manifest", "module"}
+"""Codes about pins and about documents in WebAssembly. test_old_pins.py and tests/documents/wasm break these rules."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
 LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.warns]
 WARNINGS = [each for each in EXPLANATIONS.values() if each.warns]

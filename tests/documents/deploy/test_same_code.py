@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.same_code import as_deployed
+from tests.stored_bundles import stored
 
 NOTE = "from cluster import Document, anyone\n\nclass Note(Document):\n    gate = anyone\n"
 CODE = from_source(NOTE, name="note")
-NEW, OLD = CODE.encode(), replace(CODE, format=1).encode()
+NEW, OLD = CODE.encode(), stored(CODE, 1, pinned=False).encode()
 
 
-def test_the_same_files_keep_the_rules_that_they_have() -> None:
-    assert as_deployed(NEW, OLD) == OLD
+def test_the_same_files_with_other_rules_are_other_code() -> None:
+    assert as_deployed(NEW, OLD) == NEW
+    assert as_deployed(NEW, stored(CODE, CODE.format, pinned=False).encode()) == NEW
     assert as_deployed(NEW, from_source(NOTE + "    text: str = ''\n", name="note").encode()) == NEW
     assert as_deployed(NEW, None) == NEW
 
@@ -23,7 +23,7 @@ def test_a_class_may_be_named_or_not() -> None:
     assert named != NEW
     assert as_deployed(named, NEW) == NEW
     assert as_deployed(NEW, named) == named
-    assert as_deployed(named, OLD) == OLD
+    assert as_deployed(named, OLD) == named
 
 
 def test_another_class_of_the_same_file_is_other_code() -> None:

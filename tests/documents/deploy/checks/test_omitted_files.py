@@ -38,7 +38,6 @@ def test_a_static_file_is_bundled_or_named(tmp_path, document):
     site, static = tmp_path / "site", tmp_path / "site/static"
     write(static, [*BUNDLED, *OMITTED, "../dist/other.js", "../.well-known/other"])
     (site / document).write_text(json.dumps({"module": "a.wasm", "page": "static/index.html"}))
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.5"\n')
     (static / "empty").mkdir()
     (static / "link.js").symlink_to(static / "build/a.js")
     (static / "linked").symlink_to(static / "build")
@@ -53,13 +52,3 @@ def test_a_typescript_project_is_compared_with_its_sources(tmp_path):
     (tmp_path / "package.json").write_text(json.dumps({"moot": {"document": "site.ts"}}))
     (tmp_path / "build/document.json").write_text(json.dumps({"module": "a.js", "page": "static/index.html"}))
     assert named(tmp_path, tmp_path / "static") == {".env"}
-
-
-@pytest.mark.parametrize("others", [[], ["index.html"]])
-def test_each_directory_that_needs_a_pin_is_named_at_any_depth(tmp_path, others):
-    site, folders = tmp_path / "site", ["build", "lib/dist", "vendor/x/build", "vendor/y/z/tests"]
-    write(site / "static", ["../__init__.py", *others, *(f"{folder}/dist/a.js" for folder in folders)])
-    assert named(site, site / "static") == set(folders)
-    assert all('add `edition = "0.5"`' in warning for warning in omission_warnings(site, from_path(site)))
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.5"\n')
-    assert named(site, site / "static") == set()
