@@ -27,7 +27,6 @@ from cluster.cli.markdown import document, inline, table
 
 SOURCE: Final = Path(__file__).resolve().parent
 FILES: Final = ("cluster/v1/documents.proto", "cluster/v1/admin.proto")
-"""peer.proto is omitted because only nodes use it."""
 _HEAD: Final = """\
 # gRPC reference
 

@@ -168,7 +168,8 @@ class _WorkBoundPhase:
             histories=EpochCache(),
             read_archive=None,
         )
-        request = {"document": {"space": SPACE, "key": KEY}, "epoch": 0, "with_record": False, "archived": False, "limit": PAGE}
+        request = {"document": {"space": SPACE, "key": KEY}, "epoch": 0, "limit": PAGE}
+        request |= {"with_record": False, "archived": False, "before_creation": False}
         decoded: list[bytes] = []
         shown: list[Any] = []
         following, last = 0, 1

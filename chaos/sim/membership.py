@@ -131,7 +131,7 @@ class SimulatedMembership:
     async def decommission(self, name: NodeId) -> str:
         """Ask this node to decommission another one. Returns why that is not possible, or an empty string."""
         try:
-            request = {"node_id": name, "standing": "NODE_STANDING_DECOMMISSIONING", "dry_run": False}
+            request = {"node_id": name, "host": "", "standing": "NODE_STANDING_DECOMMISSIONING", "dry_run": False}
             row = await change_standing(self.core, self.members.node_statuses(), self.system_document, request)
         except ClusterError as error:
             return error.message

@@ -578,26 +578,22 @@ class GetStatusResponse(_message.Message):
     copies_wanted: _builtins.int
     """The replication factor of the cluster."""
     python_version: _builtins.str
-    """The Python version of the serving node, such as 3.13.1. Empty if either the serving node or the gateway that relays the
-    call runs a release before 0.4.
-    """
+    """The Python version of the serving node, such as 3.13.1."""
     safety_copies_until_ms: _builtins.int
     """When the serving node's last safety copy (see SaveSafetyCopy) expires, in Unix milliseconds, or 0 if it has none."""
     has_copies: _builtins.bool
-    """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
+    """Whether the serving node has a replica, running or stopped, or a retired copy."""
     wal_deleted_ms: _builtins.int
     """When the serving node last found one of its open write-ahead logs deleted or damaged, in Unix milliseconds. It is 0 if
-    it has found none since it started, and before release 0.7.
+    it has found none since it started.
     """
     disk_full: _builtins.bool
-    """Whether the serving node rejects commands because it is out of disk space. Unset before release 0.5."""
+    """Whether the serving node rejects commands because it is out of disk space."""
     data_directory_missing: _builtins.bool
-    """Whether the serving node's data directory was deleted, moved or replaced while the node was running. Unset before
-    release 0.6.
-    """
+    """Whether the serving node's data directory was deleted, moved or replaced while the node was running."""
     awaits_hosts: _builtins.bool
     """Whether the cluster adds no replicas because all running nodes share one host, although it has had several hosts or is a
-    restored cluster that has not been released. False before release 0.8.
+    restored cluster that has not been released.
     """
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -648,7 +644,7 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def recent_work(self) -> Global___RecentWork:
-        """The load and client latency on the serving node over about the last 30 seconds. Unset in release 0.2."""
+        """The load and client latency on the serving node over about the last 30 seconds."""
 
     @_builtins.property
     def expiries(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expiry]:
@@ -656,7 +652,7 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def voters_missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The nodes that are not alive and are voters of a shard in `shards_without_quorum`. Empty before release 0.4."""
+        """The nodes that are not alive and are voters of a shard in `shards_without_quorum`."""
 
     @_builtins.property
     def recovery_unfinished(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -676,25 +672,25 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def retired_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___RetiredCopy]:
-        """The serving node's retired copies. Empty before release 0.5."""
+        """The serving node's retired copies."""
 
     @_builtins.property
     def rejected_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Up to 16 hosts that keep connecting to the serving node's peer port without authenticating as members of its cluster. Empty
-        before release 0.7, and unless the caller may call ListSpaces.
+        unless the caller may call ListSpaces.
         """
 
     @_builtins.property
     def replicas_incomplete(self) -> _containers.RepeatedCompositeFieldContainer[Global___IncompleteReplicas]:
-        """The shards of which the serving node is a voter but does not have a complete copy. Empty before release 0.5."""
+        """The shards of which the serving node is a voter but does not have a complete copy."""
 
     @_builtins.property
     def voter_sets(self) -> _containers.RepeatedCompositeFieldContainer[Global___VoterSet]:
-        """The voters of all shards, according to the latest configurations that the serving node knows. Empty before release 0.5."""
+        """The voters of all shards, according to the latest configurations that the serving node knows."""
 
     @_builtins.property
     def replicas_replaying(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplayingReplica]:
-        """The serving node's replicas that are replaying their log. Empty before release 0.5."""
+        """The serving node's replicas that are replaying their log."""
 
     @_builtins.property
     def shards_led_without_space(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -702,23 +698,21 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def index_builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexBuild]:
-        """The serving node's replicas that are building the indexes of aggregates. Empty before release 0.7."""
+        """The serving node's replicas that are building the indexes of aggregates."""
 
     @_builtins.property
     def shard_map_conflicts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The serving node's evidence that the nodes have different shard maps, so that documents can exist twice. Only initial nodes
-        of a release before 0.8 can create such a cluster. Empty before release 0.8.
+        of a release before 0.8 can create such a cluster.
         """
 
     @_builtins.property
     def round_trips_us(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """The network's round trip from the serving node to each node and router that responds, in microseconds. Nodes of a release
-        before 0.8 neither report it nor appear in it.
-        """
+        """The network's round trip from the serving node to each node and router that responds, in microseconds."""
 
     @_builtins.property
     def blocked_links(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedLink]:
-        """The links from or to the serving node that carry heartbeats but not data. Empty before release 0.8."""
+        """The links from or to the serving node that carry heartbeats but not data."""
 
     @_builtins.property
     def failing_spaces(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailingSpace]:
@@ -1711,15 +1705,13 @@ class ArchiveProgress(_message.Message):
     restore, no node has any large file.
     """
     archive_id: _builtins.str
-    """The archive's random ID, in hexadecimal. Empty while `unidentified` is true, and before release 0.4."""
+    """The archive's random ID, in hexadecimal. Empty while `unidentified` is true."""
     unidentified: _builtins.bool
     """Whether the node has yet to determine the ID of the archive in the object store. The node uploads nothing until it knows
     that ID.
     """
     location: _builtins.str
-    """The node's `archive` setting. This field and the next two are empty unless the caller is an operator, and before release
-    0.5.
-    """
+    """The node's `archive` setting. This field and the next two are empty unless the caller is an operator."""
     key_file: _builtins.str
     """The node's `archive_key_file` setting."""
     machine_credentials: _builtins.bool
@@ -3686,9 +3678,7 @@ class RollbackSpaceRequest(_message.Message):
     keep_fields: _builtins.bool
     """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
     keep_audience: _builtins.bool
-    """If true, the call changes nothing when the rollback has `warnings`, and the response sets `held_back`.
-    Releases before 0.5 ignore it.
-    """
+    """If true, the call changes nothing when the rollback has `warnings`, and the response sets `held_back`."""
     def __init__(
         self,
         *,
@@ -3724,7 +3714,7 @@ class RollbackSpaceResponse(_message.Message):
     held_back: _builtins.bool
     """Whether the rollback was skipped because of `keep_fields` or `keep_audience`."""
     advice: _builtins.str
-    """What the operator can do so that the rollback loses less, if anything. Since release 0.8."""
+    """What the operator can do so that the rollback loses less, if anything."""
     @_builtins.property
     def space(self) -> Global___Space:
         """The space after the rollback."""
@@ -3739,7 +3729,7 @@ class RollbackSpaceResponse(_message.Message):
 
     @_builtins.property
     def fields_reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The fields of the previous code that do not get their values back when documents revert. Since release 0.8."""
+        """The fields of the previous code that do not get their values back when documents revert."""
 
     def __init__(
         self,
@@ -4096,9 +4086,7 @@ class GetUsageResponse(_message.Message):
     BALANCE_FIELD_NUMBER: _builtins.int
     STEPS_READ_FIELD_NUMBER: _builtins.int
     steps: _builtins.int
-    """The steps used by all code: handlers (including failed ones), views, policies and gates. Release 0.2 counts only successful
-    handlers.
-    """
+    """The steps used by all code: handlers (including failed ones), views, policies and gates."""
     steps_read: _builtins.int
     """The portion of `steps` that was used to serve reads."""
     @_builtins.property
@@ -4771,7 +4759,7 @@ class ReadHistoryRequest(_message.Message):
     """
     before_creation: _builtins.bool
     """Whether to read epoch 0 instead of `epoch`. It holds the attempts to create the document that failed before the first one
-    succeeded. Releases before 0.8 ignore this field.
+    succeeded.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -5743,7 +5731,7 @@ class RestoreDocumentResponse(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     WITH_ALARMS_FIELD_NUMBER: _builtins.int
     with_alarms: _builtins.bool
-    """Confirms `with_alarms`, which releases before 0.8 ignore."""
+    """The request's `with_alarms`."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the command. Unset after a dry run."""
@@ -5823,11 +5811,11 @@ class EraseDocumentResponse(_message.Message):
     """
     key_clear_ms: _builtins.int
     """The time at which the key and the record of the erasure are removed, in Unix milliseconds. 0 if they remain, because only the
-    history was erased or an upgrade from release 0.3 is unfinished.
+    history was erased.
     """
     keeps_claims: _builtins.bool
-    """Whether the document may keep digests of its users' claims, because only the history was erased, and nodes of release 0.7
-    may still join the cluster.
+    """Whether the document may keep digests of its users' claims, because only the history was erased. Only release
+    0.8.0 sets it, in a cluster that has not run `FinishUpgrade`.
     """
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
@@ -6105,7 +6093,9 @@ class FailingSpace(_message.Message):
     space: _builtins.str
     """The name of the space."""
     kept: _builtins.bool
-    """Whether the documents keep the failures. Until the upgrade to release 0.8 is finished, only the node's memory does."""
+    """Whether the documents keep the failures. Only release 0.8.0 sets it to false, in a cluster that has not run
+    `FinishUpgrade`. The failures are then only in the node's memory.
+    """
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The keys of up to five such documents. Empty unless the caller is an operator."""
@@ -6163,9 +6153,7 @@ class ListHaltedResponse(_message.Message):
 
     @_builtins.property
     def logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaLog]:
-        """The logs of this node's replicas that are halted, know no leader, or have no entry of their current term. Empty before
-        release 0.4.
-        """
+        """The logs of this node's replicas that are halted, know no leader, or have no entry of their current term."""
 
     def __init__(
         self,
@@ -6256,7 +6244,7 @@ class Halted(_message.Message):
     node_id: _builtins.str
     """The node that hosts the replica."""
     kind: _builtins.str
-    """The kind of halt, which determines the remedy. Empty before release 0.4.
+    """The kind of halt, which determines the remedy.
 
     These kinds mean that the replica halted at a command. `asking`: the node is checking whether other replicas have applied
     the command. `rebuilding`: the replica is being rebuilt from one that has applied the command. `command`: an operator must
@@ -7324,11 +7312,9 @@ class SurveyReplicasResponse(_message.Message):
     recovered.
     """
     recorded_replica_id: _builtins.int
-    """The replica ID that the recovery at `recorded` assigned. It distinguishes recoveries at the same index.
-    0 before release 0.4.
-    """
+    """The replica ID that the recovery at `recorded` assigned. It distinguishes recoveries at the same index."""
     no_room: _builtins.str
-    """If the node rejects commands because it is low on disk space, a description of that. Empty before release 0.4."""
+    """If the node rejects commands because it is low on disk space, a description of that."""
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the request's `lost` that this node considers alive."""
@@ -7355,34 +7341,32 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def starts(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardStart]:
-        """The start of the hash range of each shard known to this node. Empty before release 0.3."""
+        """The start of the hash range of each shard known to this node."""
 
     @_builtins.property
     def ceilings(self) -> Global___Ceilings:
-        """The highest IDs and versions that this node has seen. Unset before release 0.4."""
+        """The highest IDs and versions that this node has seen."""
 
     @_builtins.property
     def peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """All other members of the cluster, according to this node. Empty before release 0.4."""
+        """All other members of the cluster, according to this node."""
 
     @_builtins.property
     def codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """The requested bundles that this node has. Empty before release 0.4."""
+        """The requested bundles that this node has."""
 
     @_builtins.property
     def evidence(self) -> Global___ArchiveEvidence:
-        """The evidence about the request's `archive`. Unset before release 0.4."""
+        """The evidence about the request's `archive`."""
 
     @_builtins.property
     def agreed(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
-        """For each shard, the latest recovery plan that this node has accepted since it last fenced another node. Empty before
-        release 0.4.
-        """
+        """For each shard, the latest recovery plan that this node has accepted since it last fenced another node."""
 
     @_builtins.property
     def other_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
         """A node can have a replica and retired copies of one shard. `replicas` then lists the best source for a recovery, and this
-        field lists the others. Empty before release 0.4.
+        field lists the others.
         """
 
     def __init__(
@@ -7626,7 +7610,7 @@ class SurvivingReplica(_message.Message):
     recovered: _builtins.int
     """The log index at which the shard was last recovered, or 0 if it was never recovered."""
     end: _builtins.int
-    """The end of the replica's hash range, exclusive. 0 before release 0.3."""
+    """The end of the replica's hash range, exclusive."""
     line: _builtins.int
     """The timeline of the replica's log. Each recovery or restore starts a new timeline with a higher number."""
     silent: _builtins.bool
@@ -7864,10 +7848,7 @@ class BarNodesRequest(_message.Message):
     HAS_PLAN_FIELD_NUMBER: _builtins.int
     LINE_FIELD_NUMBER: _builtins.int
     has_plan: _builtins.bool
-    """Whether `continuations` contains the complete plan. CLIs and gateways before release 0.4 send neither this field nor
-    `continuations`. Those releases cannot plan for a replica with an incomplete log, so a node that has such a replica rejects
-    the call with INVALID_REQUEST if this field is false.
-    """
+    """Whether `continuations` contains the complete plan. The call returns INVALID_REQUEST if this field is false."""
     line: _builtins.int
     """The number of the timeline that the plan starts, or 0. The node stores the highest such number and reports it in
     `Ceilings.line`, so that a later recovery exceeds it even if no replica of the timeline survives.
@@ -8069,7 +8050,7 @@ class RecordRecoveryRequest(_message.Message):
     """
     version: _builtins.int
     """A lower bound for future versions of the cluster metadata. It prevents the reuse of versions that the lost nodes may have
-    assigned. If this field is set, the cluster rejects nodes of releases before 0.4 from then on.
+    assigned.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -8620,7 +8601,7 @@ class AddAuthorityRequest(_message.Message):
 
     @_builtins.property
     def other_audiences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Further audiences, up to 16 in all. Releases before 0.8 ignore them, and reject an empty `audience`."""
+        """Further audiences, up to 16 in all. If `audience` is empty, the first of them takes its place."""
 
     def __init__(
         self,

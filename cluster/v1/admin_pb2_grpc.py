@@ -821,7 +821,6 @@ class AdminServiceServicer:
 
     def ImportDocuments(self, request, context):
         """Creates documents, each independently of the others. Existing documents are never changed, so the call is idempotent.
-        Returns INVALID_ARGUMENT while the cluster may contain nodes of a release before 0.4.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -849,8 +848,7 @@ class AdminServiceServicer:
         """Writes a whole state of any legal size into a document, as one command. It replaces the fields of an existing document like
         `RepairDocument`, or creates the document like `ForkDocument`, and returns the same errors. The reason POSITION_MOVED also
         means that the document does not run the state's code. The state's large files are fetched from other nodes or the archive;
-        the reason FILE_GONE means that one must first be uploaded with `ImportFile`. While the cluster may contain nodes of a
-        release before 0.5, anything but a real creation returns INVALID_ARGUMENT.
+        the reason FILE_GONE means that one must first be uploaded with `ImportFile`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -859,16 +857,14 @@ class AdminServiceServicer:
     def EraseDocument(self, request, context):
         """Erases a document, or only its history, from all replicas. The history retains only a record of who requested the erasure
         and why. The call is idempotent and also works on deleted documents. Returns NOT_FOUND if the document never existed, or
-        FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's replicas have diverged. Returns INVALID_ARGUMENT (reason
-        INVALID_REQUEST) while the cluster may contain nodes of release 0.1.
+        FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's replicas have diverged.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListFailures(self, request, context):
-        """Lists the failed commands that nobody retries, such as alarms, of a space or a document. Returns INVALID_ARGUMENT (reason
-        INVALID_REQUEST) while the cluster may contain nodes of a release before 0.8.
+        """Lists the failed commands that nobody retries, such as alarms, of a space or a document.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -1779,7 +1779,7 @@ class Answer(_message.Message):
     """The answer, as JSON of the type that the ask's handler accepts."""
     idempotency_key: _builtins.bytes
     """An optional idempotency key, as in `AnswerRequest`. An answer with a key has no `sequence`, and is not ordered with the
-    session's other writes. Gateways before 0.5 reject it with INVALID_REQUEST.
+    session's other writes.
     """
     refused: _builtins.str
     """If not empty, the ask is closed without an answer, and this is the reason, as in `RefuseRequest`. Requires

@@ -11,7 +11,7 @@ from cluster.foundation.command_errors import Exit
 from cluster.node.admin.spaces.failures import DOCUMENTS_PER_PAGE
 from tests.end_to_end.clusters import moot_prints, moot_tells, run_moot
 
-CODE = """# moot: edition = "0.7"
+CODE = """
 from datetime import timedelta
 from moot import Command, Document, anyone, field, on
 
@@ -39,13 +39,7 @@ async def test_a_failed_alarm_is_a_warning_across_a_restart_until_it_is_resolved
     source = tmp_path / "game.py"
     source.write_text(CODE)
     async with LiveCluster(tmp_path / "cluster", nodes=1, shards=2) as live:
-        await live.deploy("duels", source, format=7)
-        await run_moot(live, "doc", "create", "duels/early")
-        (warning,) = warnings((await moot_tells(live, "status", that=warnings)).json)
-        assert "moot node finish-upgrade" in warning["next"]
-        assert (await run_moot(live, "doc", "failures", "duels")).code == Exit.REFUSED
-
-        await run_moot(live, "node", "finish-upgrade")
+        await live.deploy("duels", source)
         async with live.client() as client:
             for key in KEYS:
                 await client.document("duels", key).create({})

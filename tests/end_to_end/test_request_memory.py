@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from chaos.live.processes import WITHIN_S, LiveCluster
-from cluster.documents.deploy.bundle import FORMAT, from_source
+from cluster.documents.deploy.bundle import from_source
 from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX
 from cluster.errors import ClusterError
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
@@ -125,24 +125,17 @@ def peak_bytes(node):
 
 
 @pytest.mark.parametrize(
-    ("seed", "pin", "expanded_mib"),
-    [
-        (first_seed(), FORMAT, 2),
-        (first_seed() + 1, None, 2),
-        *[extended((first_seed() + at, FORMAT, 4)) for at in range(len(HOLDERS))],
-    ],
+    ("seed", "expanded_mib"), [(first_seed(), 2), *[extended((first_seed() + at, 4)) for at in range(len(HOLDERS))]]
 )
-async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, pin, expanded_mib, tmp_path):
+async def test_a_request_costs_a_bounded_multiple_of_its_limit(seed, expanded_mib, tmp_path):
     sheets = Sheets(seed)
     row_bytes = len(loaded(sheets.source).check("load", msgspec.json.encode({"rows": sheets.empty(1)})))
     count = (expanded_mib << 20) // row_bytes
     allowed = sheets.empty(count)
     async with LiveCluster(tmp_path / "cluster", 1, shards=1, http=True) as live:
-        await live.deploy_bundle("sheets", from_source(sheets.source).pinned(pin).encode())
+        await live.deploy_bundle("sheets", from_source(sheets.source).encode())
         transports = Transports(live, "sheets", sheets.source)
         ways = [transports.generic, transports.typed, transports.session, transports.websocket, transports.http]
-        if pin is None:  # its HTTP bodies have no such limit, and the other transports do not depend on the edition
-            ways = [transports.generic]
         for send in ways:
             assert await send(ALICE, send.__name__, sheets.empty(1)) == ""
         idle = peak_bytes(transports.node)

@@ -15,7 +15,6 @@ import pytest
 from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import code_hash, from_path
-from cluster.documents.deploy.old_pins import UNPINNED_FORMAT
 from cluster.foundation.command_errors import Exit
 from cluster.shard.model.entries import CommandKind
 from cluster.tools.local.local_cluster import LocalNode
@@ -74,7 +73,7 @@ def test_documents_are_upgraded_while_clients_write_and_the_leader_is_killed(fol
     async def scenario() -> None:
         live = LiveCluster(folder, shards=1)
         async with live:
-            await live.deploy(SPACE, LEDGER, UNPINNED_FORMAT)
+            await live.deploy(SPACE, LEDGER)
             async with Load(live, ["a"]) as load:
                 leader = await live.leader_of(SPACE, "a")
                 deployed = await run_moot(live, "space", "deploy", SPACE, str(SECOND))
@@ -107,7 +106,7 @@ def test_nodes_are_killed_while_code_is_deployed(folder: Path) -> None:
     async def scenario() -> None:
         live = LiveCluster(folder, shards=1)
         async with live:
-            await live.deploy(SPACE, LEDGER, UNPINNED_FORMAT)
+            await live.deploy(SPACE, LEDGER)
             async with Load(live, ["a", "b", "c"]) as load:
                 for path in (SECOND, THIRD):
                     gateway = live.running()[0]
@@ -159,7 +158,7 @@ def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_list
     async def scenario() -> None:
         live = LiveCluster(folder, shards=1)
         async with live:
-            await live.deploy(SPACE, LEDGER, UNPINNED_FORMAT)
+            await live.deploy(SPACE, LEDGER)
             async with live.client() as client:
                 await client.create(SPACE, "a")
                 source = LEDGER.read_text().replace("version=1", "version=2")

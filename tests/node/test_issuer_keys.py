@@ -25,6 +25,7 @@ from cluster.router.auth.stream_token import StreamToken
 from cluster.router.auth.token_identity import TokenIdentity
 from tests.foundation.security.providers import PROVIDERS, Provider, auth0, firebase, jwk, keycloak, rsa_key
 from tests.node.admin.admin_node import Node
+from tests.node.admin.full_requests import full_request
 from tests.node.issuer import local_issuer
 
 KEY = Ed25519PrivateKey.generate()
@@ -65,7 +66,7 @@ async def add(node: Node, provider: Provider, **changed: Any) -> dict[str, Any]:
         "spaces": [],
         "reason": "",
     }
-    return await access.add_authority(node.context, {"name": "acme", **usual, **changed})
+    return await access.add_authority(node.context, full_request("AddAuthority", **{"name": "acme", **usual, **changed}))
 
 
 @pytest.mark.slow
@@ -264,42 +265,26 @@ async def test_keys_committed_late_do_not_restore_a_withdrawn_key() -> None:
     assert node.cluster.access.authorities[0].issuer.keys == newest
 
 
-async def test_claims_are_selected_only_without_older_peers_and_then_exclude_them() -> None:
+async def test_claims_are_selected_once_and_go_with_their_authority() -> None:
     node, provider = Node(), auth0("https://127.0.0.1")
     keys = json.dumps(provider.key_set).encode()
-    node.context.router_versions = lambda: {"r1": 6}
     await add(node, provider, keys=keys)
-    with pytest.raises(InvalidRequest, match="upgrade r1"):
-        await add(node, provider, keys=keys, email_if=["email_verified"])
-    assert (node.current.claims, node.current.protocol < 7) == ((), True)
-
-    node.context.router_versions = dict
     for changed in (True, False):
         assert await add(node, provider, keys=keys, email_if=["email_verified"]) == {"changed": changed}
-    assert node.current.protocol == 7
     await access.remove_authority(node.context, {"name": "acme", "reason": ""})
     assert node.current.claims == ()
 
 
 @pytest.mark.parametrize("setting", [{"other_audiences": ["app"]}, {"moved_from": "https://127.0.0.1/old"}])
-async def test_audiences_and_moves_need_release_0_8_everywhere_and_then_exclude_older_ones(setting) -> None:
+async def test_a_repeated_change_of_audiences_or_move_has_no_effect(setting) -> None:
     node, provider = Node(), auth0("https://127.0.0.1")
     keys = json.dumps(provider.key_set).encode()
-    node.context.router_versions = lambda: {"r1": 7}
     await add(node, provider, keys=keys, issuer=setting.get("moved_from", provider.issuer))
-    before = node.current
-    with pytest.raises(InvalidRequest, match="upgrade r1"):
-        await add(node, provider, keys=keys, **setting)
-    assert (node.current, before.protocol < 8) == (before, True)
-
-    node.context.router_versions = dict
     assert [(await add(node, provider, keys=keys, **setting))["changed"] for _ in range(2)] == [True, False]
-    assert node.current.protocol == 8
 
 
-async def test_a_refused_move_is_never_logged() -> None:
+async def test_an_unknown_authority_cannot_move() -> None:
     node, provider = Node(), auth0("https://127.0.0.1")
-    node.context.system_document.decide = lambda *order: pytest.fail("an older release would replay this differently")
     with pytest.raises(InvalidRequest, match="no authority"):
         await add(node, provider, keys=json.dumps(provider.key_set).encode(), moved_from="https://127.0.0.1/old")
 

@@ -75,7 +75,7 @@ SCOPED = {
 PERMANENT = frozenset({"mine", "agenda", "queue", "my_best", "notes", "team_notes"})
 """What every version declares. The public feed needs an index without `of`."""
 
-SOURCE = """# moot: edition = "0.8"
+SOURCE = """
 # Revision {code.revision}
 from decimal import Decimal
 

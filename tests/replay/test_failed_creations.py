@@ -9,8 +9,6 @@ from unittest.mock import patch
 import pytest
 
 from cluster.errors import ClusterError
-from cluster.node.admin import service
-from cluster.node.admin.spaces.documents import read_history
 from cluster.node.assembly import core
 from tests.cli.operated_node import operated_node
 
@@ -108,14 +106,3 @@ async def test_a_history_replays_if_a_purge_has_raised_its_first_epoch(tmp_path)
 
             assert (await check_commands(node, "one"))["chain"] == "verified"
             assert (await node.json("doc log rooms/one"))["commands"][0]["position"]["epoch"] > 1
-
-
-async def test_a_history_replays_if_the_node_cannot_return_epoch_zero(tmp_path):
-    def as_release_0_7(context, request):
-        return read_history(context, {name: value for name, value in request.items() if name != "before_creation"})
-
-    (tmp_path / "room.py").write_text(CODE)
-    with patch.dict(service.METHODS, ReadHistory=as_release_0_7):
-        async with operated_node(tmp_path) as node:
-            await node.json("space deploy rooms room.py")
-            assert (await check_commands(node, "one"))["chain"].startswith("not compared")

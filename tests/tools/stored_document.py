@@ -32,7 +32,7 @@ class StoredNote:
 
     def __init__(self, *texts):
         self._node = SimulatedNode(1, 1_000_000, None)
-        self._node.deploy(NOTE.space, from_source(SOURCE).pinned(8).encode())
+        self._node.deploy(NOTE.space, from_source(SOURCE).encode())
         self.missing = set()
         self.forged = {}
         self.nodes = StubNodes("n1", ReadHistory=self._read, InspectDocument=self._inspect, GetBundle=self._bundle)

@@ -100,8 +100,6 @@ class OperatedCluster(MixedCluster):
             if not server.is_router:
                 await self.moot("node", "maintenance", name)
             assert await asyncio.to_thread(self.local.stop, server)
-            if name in self.upgraded and not server.is_router:
-                await self.moot("node", "drop-indexes", str(self.local.data_path(server)), connected=False)
             self.upgraded ^= {name}
             await self.start(server)
             if not server.is_router:

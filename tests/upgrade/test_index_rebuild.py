@@ -80,8 +80,7 @@ async def test_an_upgrade_that_waits_only_for_readiness_never_makes_a_builder_le
             for node in live.nodes:
                 await upgrade(live, node, notes)
 
-        if release.version != "0.6.0":  # it needs `moot node drop-indexes`
-            await roll_back_and_erase(live, code, notes)
+        await roll_back_and_erase(live, code, notes)
     assert not [line for node in live.nodes for line in live.errors(node)]
 
 

@@ -21,19 +21,16 @@ from chaos.plans.topology import Topology
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
-from tests.cli.terminal import moot
 from tests.end_to_end.clusters import soon
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, peer_releases
-from tests.upgrade.searched_notes import SearchedNotes, files_with, is_indexed, word_of
+from tests.upgrade.searched_notes import SearchedNotes, is_indexed, word_of
 
 pytestmark = pytest.mark.slow
 
 SHOWCASE = Path(__file__).with_name("showcase.py")
-STORED_INDEXES_FORMAT = 7
-"""The bundle format of the first release that stores its indexes."""
 KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
 SEARCH_FORMAT = 6
@@ -102,7 +99,7 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
             assert await load.verify() > 0
             await until(lambda: all_rung(client, len(promised)), "every alarm has rung")
             if notes:
-                await erase_and_upgrade_again(live, notes, stores_indexes=known >= STORED_INDEXES_FORMAT)
+                await erase_and_upgrade_again(live, notes)
         await check_replicas(live)
 
 
@@ -131,16 +128,12 @@ async def run_releases(live, first, others):
     return await releases_of(live) == first + [others] * (len(live.nodes) - len(first))
 
 
-async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes, *, stores_indexes: bool) -> None:
-    """A release that stores no indexes leaves them out of date. The operator drops them only on the last node."""
+async def erase_and_upgrade_again(live: MixedCluster, notes: SearchedNotes) -> None:
     word = await notes.change()
     await asyncio.to_thread(live.local.stop_all)
     first, _, last = [live.local.data_path(node) / "store" for node in live.nodes]
-    assert is_indexed(first, word) == is_indexed(last, word) == (not stores_indexes)
-    done = await asyncio.to_thread(moot, "node", "drop-indexes", ".", cwd=last.parent)
-    assert done.code == 0, done
+    assert not is_indexed(first, word)
     assert not is_indexed(last, word)
-    assert files_with(last, word) == []
 
     live.code = None
     live.start_all()

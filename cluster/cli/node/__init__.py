@@ -7,6 +7,6 @@ target.py       the node or host that a command acts on
 drain.py        `moot node drain`, `decommission`
 maintenance.py  `moot node maintenance`
 invite.py       `moot node invite`
-upgrade.py      `moot node finish-upgrade` and `moot node drop-indexes`
+upgrade.py      `moot node finish-upgrade`
 distrust.py     `moot node distrust`
 """

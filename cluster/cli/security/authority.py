@@ -20,8 +20,6 @@ from cluster.foundation.text_files import json_of, utf8_of
 
 EVERY_CLIENT: Final = "account"
 """The audience that Keycloak puts in the tokens of every client."""
-_NO_AUDIENCE: Final = "an issuer requires an audience"
-"""The start of a node's error for a request in which it finds no audience."""
 
 _Value = TypeVar("_Value")
 
@@ -176,19 +174,17 @@ def add(
     named = [checked_space(space) for each in spaces or () for space in each.split(",")]
     request: dict[str, Any] = {"name": name, "reason": reason, "spaces": named, "anonymous": anonymous}
     if issuer:
-        request |= {"issuer": issuer, "moved_from": moved_from or "", **_audience_fields(audiences)}
+        request |= {
+            "issuer": issuer,
+            "moved_from": moved_from or "",
+            "audience": audiences[0],
+            "other_audiences": audiences[1:],
+        }
         request |= {"client_id": client_id, "reach": _split(reach)}
         request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": groups}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca_file) if ca_file is not None else ""}
 
-    try:
-        answer = cluster.ask("AddAuthority", **request)
-    except InvalidRequest as error:
-        if len(audiences) > 1 and error.message.startswith(_NO_AUDIENCE):
-            raise InvalidRequest("several audiences require release 0.8 on all nodes and routers") from None
-        raise
-    if email_if or groups:
-        _check_selected(cluster, name)
+    answer = cluster.ask("AddAuthority", **request)
 
     removed = [{"option": _option_of(each.name, each.value), "value": each.value} for each in answer.removed]
     result = {"authority": name, "changed": answer.changed}
@@ -275,22 +271,6 @@ def _warn_of_split_names(group_lists: list[str]) -> None:
 
 def _split(options: list[str] | None) -> list[str]:
     return [item.strip() for each in options or () for item in each.split(",")]
-
-
-def _check_selected(cluster: Cluster, name: str) -> None:
-    """Raise InvalidRequest if the node has ignored the selection of claims, as releases before 0.7 do."""
-    if not any(each.name == name and (each.email_if or each.groups) for each in cluster.ask("ListAccess").authorities):
-        raise InvalidRequest(f"{name} was added without claims, which require release 0.7: upgrade, and run this command again")
-
-
-def _audience_fields(audiences: list[str]) -> dict[str, Any]:
-    """Return the fields of a request that name its audiences.
-
-    Releases before 0.8 ignore `other_audiences`. Without `audience`, they reject the request instead of storing a part of it.
-    """
-    if len(audiences) == 1:
-        return {"audience": audiences[0]}
-    return {"other_audiences": audiences}
 
 
 def _key_set(path: Path | None) -> bytes:

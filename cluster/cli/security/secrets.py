@@ -78,7 +78,7 @@ def router(
 @command
 def status(
     config: ConfigurationFile = None,
-    data_dir: Annotated[str | None, typer.Option("--data-dir", "--node-data", help="Data directory of the node.")] = None,
+    data_dir: Annotated[str | None, typer.Option("--data-dir", help="Data directory of the node.")] = None,
 ) -> Exit:
     """Show the fingerprints of a local node's secrets, without revealing the secrets.
 

@@ -47,7 +47,7 @@ def time(
         left = duration(status["documents_right_in_ms"])
         say(f"document time is {ahead} ahead of the clocks, and will match them in {left}")
     if lacking:
-        say(f"{', '.join(lacking)}: no response, or an older release; the correction is slower for shards led there")
+        say(f"{', '.join(lacking)}: no response; the correction is slower for shards led there")
     return Exit.NO if lacking else Exit.DONE
 
 

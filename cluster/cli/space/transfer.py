@@ -84,7 +84,7 @@ def export(
 
     Each document is consistent, but documents are read at different times. To move a space, stop its clients first.
 
-    Use --node only to save a cluster whose nodes have different shard maps. It needs release 0.8 or later on the nodes.
+    Use --node only to save a cluster whose nodes have different shard maps.
 
     Exit codes: 0 success. 1 some documents were omitted (the reasons are printed). 2 the file exists or cannot be written. 3 no
     node is reachable. 4 the request was rejected.

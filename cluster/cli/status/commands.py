@@ -19,8 +19,8 @@ from cluster.foundation.command_errors import Exit
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.rows import value_of
-from cluster.tools.status.releases import mixture, python_mixture
 from cluster.tools.status.status import overview_data
+from cluster.tools.status.version_skew import mixture, python_mixture
 
 REFRESH_S: Final = 1.0
 PROGRESS_S: Final = 3.0
@@ -128,7 +128,7 @@ def nodes(
     A second table lists the routers, if there are any.
 
     With --round-trips, a further table shows the network's round trip from each node to the other nodes and to the routers. It
-    is unknown if either side does not respond, or runs a release before 0.8.
+    is unknown if either side does not respond.
 
     Each node decides for itself which nodes are alive. With --why NODE, every reachable node reports whether it considers NODE
     alive. It also reports the evidence: which nodes failed to reach NODE, which node passed that suspicion on, and whether NODE

@@ -64,18 +64,18 @@ class TransferLeaderResponse(Struct, frozen=True):
     done: bool = False
 
 
-class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
+class FindPendingRequest(Struct, frozen=True):
     """A query that asks which of `handlers` are the target of a pending alarm or ask in some document of `space`.
 
     end: the end of the shard's hash range in the caller's shard map.
-    after: the key after which to continue the search. If it is UNSET, the leader searches the whole shard in this call.
+    after: the key after which to continue the search.
     """
 
     shard_id: int = 0
     space: str = ""
     handlers: tuple[str, ...] = ()
     end: int = 0
-    after: str | UnsetType = UNSET
+    after: str = ""
 
 
 class FindPendingResponse(Struct, frozen=True):
@@ -101,8 +101,8 @@ class FindHeldRequest(Struct, frozen=True):
     prefix: str = ""
     percent: int = 100
     end: int = 0
-    deployments: int | UnsetType = UNSET
-    after: str | UnsetType = UNSET
+    deployments: int = 0
+    after: str = ""
 
 
 class FindHeldResponse(Struct, frozen=True):
@@ -164,7 +164,7 @@ class FindPurgedResponse(Struct, frozen=True):
     """
 
     purged: bool = False
-    unused: bool | UnsetType = UNSET
+    unused: bool = False
 
 
 class FindMiddleRequest(Struct, frozen=True):

@@ -18,7 +18,6 @@ class HandlerFailure:
     document: its key is empty if the code belongs to no document, such as the gate of an aggregate.
     trace: the ID of the command's trace, if it was recorded.
     flow_waits: whether a flow is blocked until its code is fixed.
-    is_final: whether nothing will retry the command, not even the next firing of an alarm.
     """
 
     error_id: str
@@ -31,7 +30,6 @@ class HandlerFailure:
     traceback: str
     trace: str = ""
     flow_waits: bool = False
-    is_final: bool = False
 
 
 OnFailure = Callable[[HandlerFailure], None]
@@ -47,13 +45,10 @@ def record_failure(
     *,
     trace: str = "",
     flow_waits: bool = False,
-    is_final: bool = False,
 ) -> None:
     """Record a failure of author code that ran for `sender`."""
     on_failure(
-        HandlerFailure(
-            failure.error_id, document, *position, failure.what, sender, time_ms, failure.error, trace, flow_waits, is_final
-        )
+        HandlerFailure(failure.error_id, document, *position, failure.what, sender, time_ms, failure.error, trace, flow_waits)
     )
 
 

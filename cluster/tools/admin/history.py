@@ -444,9 +444,7 @@ async def export_from(
         begun = decode_record(record)
         commands = [each for each in commands if not _is_at_or_before(each.position, begun)]
         names |= {begun.code_hash} if begun.alive else set()
-    # After a purge or recovery, new documents start above epoch 1. Releases before 0.4 do not set `starts_chain`.
-    starts_chain = bool(commands) and (commands[0].starts_chain or commands[0].position.epoch == epochs[0] == 1)
-    whole = starts_chain and begins(command_row(commands[0]))
+    whole = bool(commands) and commands[0].starts_chain and begins(command_row(commands[0]))
     exported = export_of(target, commands, await _bundles(ask, names), inspected, whole=whole, record=record)
     if erasures:
         exported["erased_at"] = erasures[-1]
@@ -458,10 +456,7 @@ async def export_from(
 
 
 def _exactly(ask: Ask, epoch: int) -> Ask:
-    """Return a caller for which epoch 0 holds the failed creations that precede epoch 1, instead of meaning the latest epoch.
-
-    Nodes of releases before 0.8 return the latest epoch regardless.
-    """
+    """Return a caller for which epoch 0 holds the failed creations that precede epoch 1, instead of meaning the latest."""
     if epoch:
         return ask
     return functools.partial(ask, before_creation=True)

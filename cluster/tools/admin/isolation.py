@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.errors import ClusterError, NotHalted, OutcomeUnknown, ReleaseMismatch
+from cluster.errors import ClusterError, NotHalted, OutcomeUnknown
 from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import value_of
@@ -61,9 +61,6 @@ async def isolate(
         )
 
     node = min(halted, key=lambda each: [rows[each].kind != kind for kind in _ASKED_FIRST])
-    if not rows[node].kind:  # such a node would not check whether another replica has applied the command
-        raise ReleaseMismatch(f"{node} runs a release before 0.4; upgrade all nodes first")
-
     fields = {"shard_id": shard, "raft_index": index, "offset": offset, "cause": reason, "unsafe": unsafe}
     for _ in range(POLLS_MAX):
         answer = await ask_one(routes[node], "PoisonCommand", timeout_s=CALL_TIMEOUT_S, **fields)

@@ -46,7 +46,7 @@ async def support_files(addresses: Sequence[NodeRoute], local: Processes | None)
 
 
 async def _files_of(node: str, route: NodeRoute) -> dict[str, str]:
-    """Return the files of one node. If its release does not support one of the calls, the other files are still returned."""
+    """Return the files of one node. If one of the calls fails, the other files are still returned."""
     responses = await asyncio.gather(
         *[ask_one(route, method, timeout_s=TIMEOUT_S) for method in ("GetDiagnostics", "GetCounters")], return_exceptions=True
     )

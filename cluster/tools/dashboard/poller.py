@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.errors import ClusterError, OutcomeUnknown, Unavailable
-from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.status import Processes, overview_data
@@ -158,8 +158,7 @@ class MetricsPoller:
         except (Unavailable, OutcomeUnknown):
             return None
         except ClusterError as error:
-            why = error.message if isinstance(error, REFUSALS) else "its release does not report call metrics"
-            self._mute[node] = time.monotonic() + ASK_AGAIN_S, why
+            self._mute[node] = time.monotonic() + ASK_AGAIN_S, error.message
             return None
         calls = {each.at_most_us: each.count for each in answer.calls}
         return _CounterSnapshot(time.monotonic(), answer.boot_generation, calls, dict(answer.metrics))

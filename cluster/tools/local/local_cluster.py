@@ -569,7 +569,7 @@ class LocalCluster:
                 stdin = os.open(os.devnull, os.O_RDONLY)
             with open(self.log_path(node), "ab", opener=private) as log:
                 output = log.fileno()
-                # No load balancer needs the delay. Earlier releases ignore the variable, but would reject it in moot.toml.
+                # No load balancer needs the delay.
                 environment = environment_of_children() | {f"{ENVIRONMENT_PREFIX}SHUTDOWN_DELAY_MS": "0"}
                 child = self.launcher.start(arguments, self.directory(node), environment, stdin, output, output)
             os.close(stdin)

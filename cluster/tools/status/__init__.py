@@ -17,7 +17,7 @@ bottlenecks.py          other causes of latency: disks, the network, failing cod
 runaway_documents.py    documents that are in a loop of messages, are backing off, or have stalled asks
 divergences.py          merges the nodes' reports of documents whose replicas diverged
 load.py                 the current load on the nodes: `moot top`
-releases.py             the Moot and Python versions that the nodes run
+version_skew.py         the Moot and Python versions that the nodes run
 retired_copies.py       lists and describes the retired copies of all nodes
 lost_code.py            finds code that no running node has
 readiness.py            checks whether a cluster is healthy, and waits until it is

@@ -82,12 +82,7 @@ def _incomplete_archive(rows: list[dict[str, Any]]) -> Iterator[Finding]:
 
 
 def _is_confirmed(rows: list[dict[str, Any]]) -> bool:
-    """Return whether leaders have confirmed the archive of the system shard and of the whole hash space.
-
-    Nodes before release 0.4 cannot confirm it, and are trusted.
-    """
-    if any(not row["archive_id"] and not row["unidentified"] for row in rows):
-        return True
+    """Return whether leaders have confirmed the archive of the system shard and of the whole hash space."""
     shards = [shard for row in rows for shard in row["restorable"]]
     owned = [(shard["hash_begin"], shard["hash_end"]) for shard in shards if shard["shard"] != SYSTEM_SHARD]
     return len(owned) < len(shards) and covers_all(owned)

@@ -15,16 +15,15 @@ from cluster.tools.status.halts import failure_warnings, frozen_warnings
 from cluster.tools.status.latency_attribution import long_work, slow_answers, waiting_answers
 from cluster.tools.status.model import ClusterModel
 from cluster.tools.status.outages import clock_offset, out_of_files, outages
-from cluster.tools.status.releases import mixture, python_mixture
 from cluster.tools.status.replication import missing_replicas
 from cluster.tools.status.retired_copies import retired_findings
 from cluster.tools.status.runaway_documents import backoffs, message_loops, stalled_asks
+from cluster.tools.status.version_skew import mixture, python_mixture
 
 CLOCK_OFF_MS_MAX: Final = 500
 """A leader with a larger clock offset keeps its timestamps near the median of its voters. At 2 s, it transfers leadership."""
 DOCUMENTS_AHEAD_MS_MAX: Final = 2_000
 """Normal clock skew puts document time ahead by less than this."""
-SLEWED: Final = 0.9
 """The rate of `cluster.shard.slewed_clock`."""
 MEMORY_FREE_LOW: Final = 256 << 20
 """With fewer bytes of free memory, the next snapshot or compaction may trigger the kernel's OOM killer."""
@@ -93,12 +92,9 @@ def _redundancy(model: ClusterModel) -> Iterator[Finding]:
     for host, shards in misplaced.items():
         if model.short_of_voters.issuperset(shards):
             continue  # on its way from three voters to five, a shard has four, of which two may have to share a host
-        # An error would block a rolling upgrade, in which older nodes lack the default label and may not repair this.
-        is_upgrading = len({node["version"] for node in data["nodes"]} - {None}) > 1
         text = f"{numbers(shards)} would not survive the loss of host {host}, although there are enough hosts"
         remedy = "wait for the replicas to move (moot shards why), or move them yourself: moot shards move"
-        severity = "warning" if is_upgrading else "error"
-        yield finding(severity, "hosts", text, remedy)
+        yield finding("error", "hosts", text, remedy)
 
     for host, shared in model.shared_copies.items():
         if host not in misplaced:

@@ -41,15 +41,14 @@ def recovery_command(what: str, archive_options: str) -> str:
 
 
 def remedy_of(row: dict[str, Any], archive_options: str = "") -> str:
-    """Return the next step for a row of `halted`. Nodes before release 0.4 report no kind."""
-    without_kind = _ISOLATE if row.get("document") else "moot shards list --halted"
+    """Return the next step for a row of `halted`."""
     recovery = recovery_command(f"--shard {row['shard']}", archive_options)
-    return REMEDIES.get(row.get("kind") or "", without_kind).format(**row, recovery=recovery)
+    return REMEDIES.get(row["kind"], "moot shards list --halted").format(**row, recovery=recovery)
 
 
 def text_of(row: dict[str, Any]) -> str:
     """Describe a row of `halted` in one sentence."""
-    if row.get("kind") == "parked":
+    if row["kind"] == "parked":
         return f"{row['document']} is parked at entry {row['raft_index']} of shard {row['shard']}: {row['cause']}"
     return f"shard {row['shard']} halted on {row['node_id']} at entry {row['raft_index']}: {row['cause']}"
 

@@ -1,6 +1,6 @@
 """Reports the incomplete copies of the shards. A voter that is still missing documents, large files or history is not a copy.
 
-Only a replica's own node knows what it is missing. Nodes before release 0.5 do not report it, so their replicas count.
+Only a replica's own node knows what it is missing.
 
 History that no voter can supply, as after a recovery that gave it up, would keep a shard incomplete forever. A replica that is
 missing only such history counts as a copy, and the loss is reported instead.

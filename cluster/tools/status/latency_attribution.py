@@ -21,10 +21,8 @@ LONG_MS: Final = 500
 """A single operation that takes this long is reported even if it delayed few clients."""
 
 
-def slowness_row(answer: Any) -> dict[str, Any] | None:
-    """Extract a node's recent statistics from its GetStatus response. Returns None if its release does not report them."""
-    if not answer.HasField("recent_work"):
-        return None
+def slowness_row(answer: Any) -> dict[str, Any]:
+    """Extract a node's recent statistics from its GetStatus response."""
     work = answer.recent_work
     return {
         "node_id": answer.node_id,

@@ -67,7 +67,7 @@ class ClusterModel:
         self.unmapped = {row["shard"] for row in data["halted"]} - self.voters.keys() if self.voters else set()
         self.leaderless = self.unmapped.union(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
         replaying = [row["shard"] for row in data.get("replicas_replaying", ()) if row["leads"]]
-        halted = [row for row in data["halted"] if row.get("kind") not in _RUNNING_KINDS]
+        halted = [row for row in data["halted"] if row["kind"] not in _RUNNING_KINDS]
         faulty = _by_shard((row["shard"], row["node_id"]) for row in (*halted, *data["replicas_lagging"]))
         # An only voter remains the leader even if it has halted.
         stuck = [shard for shard in faulty.keys() & self.voters.keys() if self.voters[shard][0] & self.alive <= faulty[shard]]
@@ -88,25 +88,24 @@ class ClusterModel:
     # -- redundancy --------------------------------------------------------------------------------------------------
 
     @property
-    def copies(self) -> int | None:
-        """The fewest complete, working copies of any shard. None if the nodes run release 0.2, which has no such count."""
-        reported: int | None = self.data["copies"]
-        return None if reported is None else min(map(len, self._copies), default=reported)
+    def copies(self) -> int:
+        """The fewest complete, working copies of any shard."""
+        return min(map(len, self._copies), default=int(self.data["copies"]))
 
     @property
     def lacks_copies(self) -> bool:
-        """Whether any shard is known to have fewer complete copies than the replication factor."""
-        return self.copies is not None and self.copies < self.data["copies_wanted"]
+        """Whether any shard has fewer complete copies than the replication factor."""
+        return self.copies < int(self.data["copies_wanted"])
 
     @property
-    def voters_min(self) -> int | None:
+    def voters_min(self) -> int:
         """The fewest voters of any shard, whether or not they work."""
         return min((len(half) for halves in self.voters.values() for half in halves), default=self.copies)
 
     @cached_property
     def short_of_voters(self) -> set[ShardId]:
         """The shards that have fewer voters than the replication factor, whether or not those work."""
-        wanted = self.data["copies_wanted"] or 0
+        wanted = self.data["copies_wanted"]
         return {shard for shard, halves in self.voters.items() if min(map(len, halves)) < wanted}
 
     @property
@@ -194,17 +193,17 @@ class ClusterModel:
     def lacks_nodes_without(self, leaving: Set[NodeId]) -> bool:
         """Return whether too few other nodes could take over the replicas of `leaving`. See `cluster.shard.placement.drain`."""
         able = self.able
-        factor = self.data["copies_wanted"] or 0
+        factor = self.data["copies_wanted"]
         sets = {half for halves in self.voters.values() for half in halves if half & leaving}
         return any(len((half | able) - leaving) < min(factor, len(half)) for half in sets)
 
     def system_halts(self, kind: str) -> set[NodeId]:
         """Return the nodes on which the system shard has halted in this way."""
-        return {row["node_id"] for row in self.data["halted"] if (row["shard"], row.get("kind")) == (SYSTEM_SHARD, kind)}
+        return {row["node_id"] for row in self.data["halted"] if (row["shard"], row["kind"]) == (SYSTEM_SHARD, kind)}
 
 
 def _is_full(row: Row) -> bool:
-    """Return whether a node is out of disk space. Before release 0.5, only its gossip shows this."""
+    """Return whether a node is out of disk space. If it has not responded, only its gossip shows this."""
     if row.get("disk_full") is not None:
         return bool(row["disk_full"])
     free = row["disk_free_bytes"]

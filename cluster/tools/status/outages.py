@@ -183,13 +183,13 @@ def _halts(model: ClusterModel) -> Iterator[Finding]:
     lagging = {(row["shard"], row["node_id"]) for row in model.data["replicas_lagging"]}
     for row in model.data["halted"]:
         if (row["shard"], row["node_id"]) not in lagging:  # the leader's lag report is more informative
-            severity = "note" if row.get("kind") == "stalled" and model.is_growing else "error"
+            severity = "note" if row["kind"] == "stalled" and model.is_growing else "error"
             yield finding(severity, "halted", text_of(row), remedies.for_halt(model, row))
 
 
 def _replays(model: ClusterModel) -> Iterator[Finding]:
     # A full disk or missing code suspends a replay. Each has its own finding, because waiting may not help.
-    stalled = {(row["shard"], row["node_id"]) for row in model.data["halted"] if row.get("kind") == "stalled"}
+    stalled = {(row["shard"], row["node_id"]) for row in model.data["halted"] if row["kind"] == "stalled"}
     replaying = model.data.get("replicas_replaying", ())
     rows = [row for row in replaying if row["node_id"] not in model.full and (row["shard"], row["node_id"]) not in stalled]
     if not rows:

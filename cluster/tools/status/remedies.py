@@ -76,7 +76,7 @@ def for_leaderless(model: ClusterModel, shards: Set[int]) -> str:
     The map misses any move that the lost leader had not yet reported, and lists voters that have lost their logs. Only a
     recovery's survey of all replicas is conclusive, and the recovery is rejected if a quorum remains.
     """
-    if lost_logs := {row["shard"] for row in model.data["halted"] if row.get("kind") == "lost"} & shards:
+    if lost_logs := {row["shard"] for row in model.data["halted"] if row["kind"] == "lost"} & shards:
         if model.down:
             steps = f"start the nodes that are down; if they are permanently lost: {_recovery_without(model, model.down)}"
         else:
@@ -98,10 +98,10 @@ def for_halt(model: ClusterModel, row: Row) -> str:
     """Return the remedy for a row of `halted`, or an empty string if its shard is blocked, which rules out that remedy."""
     if row["shard"] in model.blocked:
         return ""
-    if row.get("kind") == "stalled" and not (model.down or model.silent):
+    if row["kind"] == "stalled" and not (model.down or model.silent):
         return f"wait; if this persists, see the log of {row['node_id']}"
     remedy = remedy_of(row, model.archive_options)
-    return _unless_final(model, remedy) if row.get("kind") == "only_voter" else remedy
+    return _unless_final(model, remedy) if row["kind"] == "only_voter" else remedy
 
 
 def _recovery_without(model: ClusterModel, lost: Iterable[NodeId]) -> str:

@@ -17,7 +17,7 @@ def missing_replicas(model: ClusterModel) -> Finding | None:
     data = model.data
     count = model.voters_min
     wanted = data["copies_wanted"]
-    if model.without_quorum or not model.lacks_copies or count is None or count >= wanted:
+    if model.without_quorum or not model.lacks_copies or count >= wanted:
         return None
 
     if len(model.able | model.full) < wanted:

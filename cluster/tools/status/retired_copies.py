@@ -7,20 +7,12 @@ from typing import Any
 
 from cluster.foundation.humanize import moment, natural_order, numbers
 from cluster.tools.rpc.rows import Row, row_of
-from cluster.v1 import admin_pb2
 
 
 def retired_rows(statuses: Iterable[Any]) -> list[Row]:
-    """Return the retired copies in these GetStatus responses, by node and shard.
-
-    Release 0.4 reports only their shards, so the other values are then None.
-    """
-    unknown = dict.fromkeys(row_of(admin_pb2.RetiredCopy()))
-    rows: list[Row] = []
-    for node, status in {each.node_id: each for each in statuses}.items():
-        undescribed = set(status.shards_reserved) - {each.shard_id for each in status.retired_copies}
-        copies = [*map(row_of, status.retired_copies), *(unknown | {"shard": shard} for shard in undescribed)]
-        rows += [{"node_id": node, **each} for each in copies]
+    """Return the retired copies in these GetStatus responses, by node and shard."""
+    by_node = {each.node_id: each for each in statuses}
+    rows = [{"node_id": node, **row_of(each)} for node, status in by_node.items() for each in status.retired_copies]
     return sorted(rows, key=lambda row: (natural_order(row["node_id"]), row["shard"]))
 
 

@@ -88,7 +88,7 @@ class Enums:
         self.found: dict[tuple[str, tuple[tuple[type, object], ...]], str] = {}
 
     def name_of(self, schema: Schema, member: str) -> str:
-        """Return the type name for an enum schema. Schemas from release 0.1.0 do not include the class name."""
+        """Return the type name for an enum schema. A `Literal` has no class name, so it is named after its member."""
         of = schema.get("className", "")
         key = (of, tuple((type(value), value) for value in schema["enum"]))
         if key not in self.found:
@@ -109,8 +109,8 @@ def window_members(window: Schema) -> dict[str, tuple[Schema, bool]]:
 def view_members(schema: Schema) -> dict[str, tuple[Schema, bool]]:
     """Return the schema of each member of a view, and whether it is required.
 
-    A computed view is omitted if it fails, and reads return no presence. Schemas up to release 0.6.0 have no `errors`.
+    A computed view is omitted if it fails, and reads return no presence.
     """
     fields = {name: (kind, kind["visible"] == "public") for name, kind in schema["fields"].items()}
     presence = {name: {"type": "object", "additionalProperties": kind} for name, kind in schema["presence"].items()}
-    return fields | {name: (kind, False) for name, kind in (schema["views"] | presence | schema.get("errors", {})).items()}
+    return fields | {name: (kind, False) for name, kind in (schema["views"] | presence | schema["errors"]).items()}

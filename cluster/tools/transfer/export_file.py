@@ -86,7 +86,7 @@ class Deployment(Struct, frozen=True, omit_defaults=True):
 class Space(Record, frozen=True, tag="space"):
     """The space's deployments, oldest first, and its overridden settings as JSON texts.
 
-    operator_settings: those that only operators may change. They are separate, because release 0.4 cannot import them.
+    operator_settings: those that only operators may change.
     """
 
     deployments: Annotated[list[Deployment], Meta(min_length=1)]

@@ -15,8 +15,7 @@ from msgspec import Raw
 
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.state.blob_store import files_of
-from cluster.errors import FileGone, RejectedError, UnknownBlob
-from cluster.foundation.command_errors import Refused
+from cluster.errors import FileGone, UnknownBlob
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.calls import Admin, Report, insist
@@ -41,23 +40,11 @@ async def export_space(admin: Admin, space: str, out: IO[bytes], report: Report,
 
 
 def from_own_replicas(node: Admin) -> Admin:
-    """Return the calls with which `export_space` reads one node's own replicas. node: calls exactly that node.
-
-    An older release rejects the first page, because it lacks the method. It would ignore a new field.
-    """
-
-    async def read_page(**fields: Any) -> Any:
-        try:
-            return await node("ExportLocalDocuments", **fields)
-        except RejectedError as error:
-            if error.details.get("requires") != "upgrade":
-                raise
-            why = "releases before 0.8 cannot export a node's own replicas"
-            raise Refused(why, next_step="upgrade all nodes first", reason=error.reason) from None
+    """Return the calls with which `export_space` reads one node's own replicas. node: calls exactly that node."""
 
     async def admin(method: str, **fields: Any) -> Any:
         if method == "ExportDocuments":
-            return await read_page(**fields)
+            return await node("ExportLocalDocuments", **fields)
         if method == "ExportFile":
             return await node(method, local=True, **fields)
         return await node(method, **fields)

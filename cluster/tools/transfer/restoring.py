@@ -1,8 +1,6 @@
 """Writes whole states into documents. Every command that copies a document or puts one back uses `Restorer`.
 
 Invariant: a dry run makes the same calls as a real run, and differs only in that the shard's leader does not log the command.
-
-Until an upgrade from release 0.4 is finished, a state is written with that release's calls and within their limits.
 """
 
 from __future__ import annotations
@@ -22,9 +20,8 @@ from msgspec.structs import replace
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.copied_state import StoredAlarm, accepts_claims, alarms_in, disarm
-from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.execution.repairs import RepairOrder, WholeState, check_order
+from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.execution.upgrades import carry_over
 from cluster.documents.runtime import REPAIR_CHANNEL, Invocation, Renames
 from cluster.documents.seeds import SEED_BYTES
@@ -36,7 +33,6 @@ from cluster.errors import (
     DocumentDeleted,
     DocumentFrozen,
     FileGone,
-    InvalidRequest,
     PermissionDenied,
     PositionMoved,
     RejectedError,
@@ -116,7 +112,6 @@ class Restorer:
     with_alarms: bool = False
     without_alarms: bool = False
     wall_s: Callable[[], float] = time.time
-    _alarms_confirmed: bool = False
     _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
     _versions: dict[tuple[str, bytes], Versions] = field(default_factory=dict)
 
@@ -125,13 +120,7 @@ class Restorer:
         left = self._alarms_left(snapshot, {})
         snapshot = await self._settle_alarms(target, snapshot)
         fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
-        try:
-            position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
-        except RejectedError as error:
-            if self.dry_run or not self._can_fall_back(error):
-                raise
-            state = {"code_hash": snapshot.code_hash, "state": snapshot.state}
-            position = _position(await self.admin("ForkDocument", document=target._asdict(), **state, **fork))
+        position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
         return Result("created", position, alarms_left=left)
 
     async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
@@ -193,11 +182,8 @@ class Restorer:
         left = self._alarms_left(snapshot, alarms_in(current.state))
         if snapshot.code_hash != current.code_hash:
             # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
-            try:
+            with suppress(FileGone):
                 await self._write(target, current._replace(state=disarm(current.state)), dry_run=True, reason=self.reason)
-            except RejectedError as error:
-                if not (isinstance(error, FileGone) or self._can_fall_back(error)):
-                    raise
             # The leader decides about the alarms, so it must see them.
             state = disarm(snapshot.state, keep_alarms=True)
             renames = await self._renames(target.space, snapshot.code_hash, current.code_hash)
@@ -209,18 +195,8 @@ class Restorer:
         if not (patch or changes_alarms or self.thaw):
             return Result("unchanged", current.position, alarms_left=left)
         order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
-        try:
-            position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
-        except RejectedError as error:
-            if not (self._can_fall_back(error) and _is_valid_patch(program, current, patch)):
-                raise
-            request = {"document": target._asdict(), "patch": json.dumps(patch).encode(), **order}
-            position = None if self.dry_run else _position(await self.admin("RepairDocument", **request))
+        position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
         return Result("restored", position or current.position, patch, alarms_left=left)
-
-    def _can_fall_back(self, error: RejectedError) -> bool:
-        """Whether the cluster needs the calls of release 0.4, and those can do what was asked."""
-        return error.details.get("requires") == "upgrade" and not self.with_alarms
 
     def _alarms_left(self, snapshot: Snapshot, pending: dict[str, StoredAlarm]) -> int:
         """Count the alarms of a snapshot that are neither restored nor still pending."""
@@ -231,7 +207,7 @@ class Restorer:
 
     async def _settle_alarms(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
         """Return a snapshot with the alarms that the leader should see."""
-        if self.without_alarms:  # the field of the request would not pass an older node or router
+        if self.without_alarms:  # the preview must not show them either
             return snapshot._replace(state=disarm(snapshot.state))
         return await self._end_expired_roles(target, snapshot)
 
@@ -267,12 +243,8 @@ class Restorer:
                 with suppress(FileGone):  # this cluster or its archive may still have it
                     await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
         order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
-        send = partial(insist, self.admin, "RestoreDocument", document=target._asdict(), with_alarms=self.with_alarms, **order)
-        if self.with_alarms and not self._alarms_confirmed:
-            if not (await send(dry_run=True)).with_alarms:
-                raise InvalidRequest("cannot restore alarms, because the node runs a release before 0.8")
-            self._alarms_confirmed = True  # the cluster rejects older nodes from then on
-        answer = await send(dry_run=dry_run)
+        order |= {"with_alarms": self.with_alarms, "dry_run": dry_run}
+        answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), **order)
         return None if dry_run else _position(answer)
 
     async def _copy_file(self, origin: Admin, source: DocumentId, target: DocumentId, hash: str, size: int) -> None:
@@ -302,20 +274,6 @@ def _is_same(alarm: StoredAlarm, other: StoredAlarm | None) -> bool:
     return other == alarm
 
 
-def _is_valid_patch(program: DocumentProgram, current: Snapshot, patch: Patch) -> bool:
-    """Whether an ordinary repair accepts a patch. It accepts neither files nor more than one message can hold."""
-    try:
-        order = check_order(msgspec.json.encode(RepairOrder(patch, "preview", thaw=True)), program.settings)
-        _repair(program.load(current.source, current.state), current, order)
-    except RejectedError:
-        return False
-    return True
-
-
-def _repair(instance: DocumentInstance, current: Snapshot, order: bytes) -> None:
-    instance.repair(Invocation(REPAIR_CHANNEL, order, _PREVIEWER, 0, bytes(SEED_BYTES), current.position.index + 1))
-
-
 def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, kept: list[str]) -> Patch:
     """Apply a restore to a local copy as a replica would, and return the changed fields. Raises InvalidPatch."""
     if snapshot.state == current.state:
@@ -323,7 +281,8 @@ def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, ke
     instance = program.load(current.source, current.state)
     before = instance.state()
     order = RepairOrder([], "", state=WholeState(current.code_hash.hex(), snapshot.state, tuple(kept), rewinds=True))
-    _repair(instance, current, msgspec.json.encode(order))
+    payload = msgspec.json.encode(order)
+    instance.repair(Invocation(REPAIR_CHANNEL, payload, _PREVIEWER, 0, bytes(SEED_BYTES), current.position.index + 1))
     return [
         {"op": "replace", "path": f"/{name}", "value": value}
         for name, value in instance.state().items()

@@ -19,7 +19,7 @@ from tests.cli.stub_cluster import StubCluster, returning
 AT = {"epoch": 1, "index": 7}
 PATCH = '[{"op":"replace","path":"/count","value":7}]'
 LEFT_BEHIND = "left behind: 1 alarm of that state; to restore alarms too, use --with-alarms"
-TIMER = """# moot: edition = "0.7"
+TIMER = """
 from datetime import timedelta
 from moot import Command, Document, Identity, anyone, field, on
 

@@ -100,9 +100,7 @@ async def test_an_operator_selects_claims(node: ScriptedNode, tmp_path: Path) ->
     options = ("--email-if", "email_verified,hd", "--groups-claim", "roles", "--groups", "leads, desk-*")
     selection = {"email_if": ["email_verified", "hd"], "groups_claim": "roles", "groups": ["leads", "desk-*"]}
     acme = {"name": "acme", "issuer": "https://login.example"}
-    node.answers["AddAuthority"], node.answers["ListAccess"] = [{"changed": True}], [{"authorities": [acme]}]
-    assert "without claims" in (await typed(node, tmp_path, *add, *options)).err, "an older node ignores the selection"
-
+    node.answers["AddAuthority"] = [{"changed": True}]
     node.answers["ListAccess"] = [{"authorities": [acme | selection]}]
     assert (await typed(node, tmp_path, *add, *options)).code == Exit.DONE
     assert selection.items() <= node.asked("AddAuthority")[-1].items()
@@ -115,7 +113,7 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     for option in ("--issuer", "--moved-from", "--keys", "--ca", "--client-id", "--groups-claim"):
         assert f"only one {option}" in (await typed(node, tmp_path, *add, option, "a", option, "b")).err
     await typed(node, tmp_path, *add, "--issuer", "https://last.example")
-    assert node.asked("AddAuthority")[-1]["issuer"] == "https://last.example", "as in earlier releases"
+    assert node.asked("AddAuthority")[-1]["issuer"] == "https://last.example"
 
     acme = {"name": "acme", "issuer": "https://login.example", "audience": "web", "groups": ["cn=a,ou=b"]}
     removed = [{"name": "email_if", "value": "hd"}, {"name": "groups", "value": "x y,z"}, {"name": "keys"}]
@@ -125,8 +123,8 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     add = (*add, "--audience", "app", "--moved-from", "https://old.example", "--groups-claim", "roles")
     done = await typed(node, tmp_path, *add, "--groups", "a,b", "--group", "cn=a,ou=b")
     sent = {
-        "audience": "",
-        "other_audiences": ["web", "app"],
+        "audience": "web",
+        "other_audiences": ["app"],
         "moved_from": "https://old.example",
         "groups": ["a", "b", "cn=a,ou=b"],
     }

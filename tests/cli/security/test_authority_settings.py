@@ -1,6 +1,5 @@
 """Tests what `moot authority add` and `moot access list` report of audiences and claims."""
 
-from cluster.errors import InvalidRequest
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in
 from tests.cli.scripted import typed
@@ -26,35 +25,6 @@ async def test_removed_settings_are_named_by_the_options_that_restore_them(node,
             {"option": "--client-id", "value": "a,b"},
         ],
     }
-
-
-async def test_a_node_that_ignores_the_groups_fails_the_command(node, tmp_path):
-    node.answers["AddAuthority"] = [{"changed": True}]
-    node.answers["ListAccess"] = [{"authorities": [ACME]}]
-    done = await typed(node, tmp_path, *ADD, "--groups-claim", "roles", "--groups", "staff")
-    assert (done.code, "acme was added without claims" in done.err) == (Exit.REFUSED, True)
-
-
-async def test_a_node_that_knows_only_one_audience_stores_none_of_several(node, tmp_path):
-    stored = []
-
-    async def admin_of_0_7(method, request, principal, node=""):
-        if method != "AddAuthority":
-            return await admin(method, request, principal, node)
-        if not request["audience"]:
-            raise InvalidRequest(
-                "an issuer requires an audience; without one, its tokens for any other service would also be accepted"
-            )
-        stored.append(request["audience"])
-        return {"changed": True}
-
-    admin = node.admin
-    node.admin = admin_of_0_7
-    node.answers["ListAccess"] = [{"authorities": [ACME]}]
-    done = await typed(node, tmp_path, *ADD, "--audience", "desk")
-    assert (done.code, stored) == (Exit.REFUSED, [])
-    assert "several audiences require release 0.8" in done.err
-    assert ((await typed(node, tmp_path, *ADD)).code, stored) == (Exit.DONE, ["shop"])
 
 
 async def test_the_list_has_all_audiences_groups_and_invitations(node, tmp_path):

@@ -71,13 +71,10 @@ async def test_a_stolen_node_is_fenced_even_if_another_node_does_not_identify_it
         assert silent.asked("DistrustNode") == []
 
 
-@pytest.mark.parametrize(
-    "command", [("secrets", "status", "--node-data", "n1"), ("--node-data", "n1", "secrets", "status")], ids=["after", "before"]
-)
-def test_a_node_is_selected_by_its_data_directory_as_in_other_commands(tmp_path: Path, command: tuple[str, ...]) -> None:
+def test_a_node_is_selected_by_its_data_directory_as_in_other_commands(tmp_path: Path) -> None:
     secrets = Secrets.create()
     SecretsDirectory(tmp_path / "n1").store(secrets)
-    told = called(*command, cwd=tmp_path)
+    told = called("--node-data", "n1", "secrets", "status", cwd=tmp_path)
     assert (told.code, secrets.fingerprint in told.out) == (Exit.DONE, True), told.err
 
 

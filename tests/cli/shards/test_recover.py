@@ -206,12 +206,6 @@ async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNo
     assert "different clusters" in done.json["error"]["message"]
 
 
-async def test_a_survivor_before_release_0_4_must_be_upgraded(pair: list[ScriptedNode], tmp_path: Path) -> None:
-    del pair[1].answers["SurveyReplicas"][0]["ceilings"]
-    error = (await typed(pair[0], tmp_path, *RECOVER)).json["error"]
-    assert (error["reason"], "n3" in error["message"]) == ("RELEASE_MISMATCH", True)
-
-
 async def test_a_report_under_another_name_is_ignored(pair: list[ScriptedNode], tmp_path: Path) -> None:
     other = pair[1].answers["SurveyReplicas"][0]
     other["node_id"], other["replicas"][0]["last_index"] = "n1", 9

@@ -28,7 +28,6 @@ async def nodes():
     [
         ([COPY | {"uncovered": True}], "warning", "with data that no replica has; it expires on 1970-01-02 00:00 UTC"),
         ([COPY], "note", "until enough replicas have the data; it expires on 1970-01-02 00:00 UTC"),
-        ([], "note", "until enough replicas have the data"),  # release 0.4
     ],
 )
 def test_status_names_each_copy_and_warns_only_of_an_uncovered_one(copies, severity, text):
@@ -37,11 +36,11 @@ def test_status_names_each_copy_and_warns_only_of_an_uncovered_one(copies, sever
     assert (found[0], found[1].removesuffix(" at the earliest")) == (severity, f"n1 keeps a retired copy of shard 2 {text}")
 
 
-async def test_the_list_includes_the_copies_of_release_0_4(nodes, tmp_path):
+async def test_the_list_includes_the_copies_of_all_nodes(nodes, tmp_path):
     n1, _ = nodes
-    n1.answers["GetStatus"] = [{"node_id": "n1", "shards_reserved": [5]}]
+    n1.answers["GetStatus"] = [{"node_id": "n1", "retired_copies": [COPY | {"shard_id": 5, "expires_ms": 1}]}]
     rows = (await typed(n1, tmp_path, "shards", "retired", "list", "--json")).json["retired_copies"]
-    assert [(row["node_id"], row["shard"], row["expires_ms"]) for row in rows] == [("n1", 5, None), ("n2", 2, 86_400_000)]
+    assert [(row["node_id"], row["shard"], row["expires_ms"]) for row in rows] == [("n1", 5, 1), ("n2", 2, 86_400_000)]
     assert "1970-01-02 00:00" in (await typed(n1, tmp_path, "shards", "retired", "list")).out
 
 

@@ -21,8 +21,15 @@ from tests.cli.terminal import environment
 from tests.router.serving import eventually
 
 VISITS = {"space": "counter", "key": "visits"}
-OLD_HALTED = {"shard_id": 3, "raft_index": 1042, "offset": 1, "document": VISITS, "cause": "it ended twice", "node_id": "n2"}
-HALTED = {**OLD_HALTED, "kind": "command"}
+HALTED = {
+    "shard_id": 3,
+    "raft_index": 1042,
+    "offset": 1,
+    "document": VISITS,
+    "cause": "it ended twice",
+    "node_id": "n2",
+    "kind": "command",
+}
 ISOLATE = ("shards", "isolate", "3", "1042", "1", "--reason", "runs for ever", "--json")
 MOVE = ("shards", "move", "3", "--from", "n1", "--to", "n4", "--json")
 
@@ -47,13 +54,6 @@ async def test_isolate_waits_for_the_commit_and_reports_a_higher_epoch(tmp_path:
         done = await typed(node, tmp_path, *ISOLATE, "--unsafe")
         assert (done.code, done.json["epoch"]) == (Exit.DONE, 10_002)
         assert [asked["unsafe"] for asked in node.asked("PoisonCommand")] == [True, True]
-
-
-async def test_isolate_rejects_a_node_before_release_0_4(tmp_path: Path) -> None:
-    async with scripted("n2") as (node,):
-        node.answers["ListHalted"] = [{"halted": [OLD_HALTED]}]
-        refused = await typed(node, tmp_path, *ISOLATE)
-        assert (refused.json["error"]["reason"], node.asked("PoisonCommand")) == ("RELEASE_MISMATCH", [])
 
 
 async def test_isolate_without_a_halted_node_is_refused_and_names_unreachable_nodes(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from cluster.errors import InvalidRequest
+from cluster.errors import Unavailable
 from cluster.foundation.command_errors import Exit
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import called
@@ -24,7 +24,7 @@ async def test_the_clock_rate_goes_to_every_node_and_nodes_that_missed_it_are_li
         done = await asyncio.to_thread(called, *command, "--speed", "50", "--json", cwd=tmp_path)
         assert (done.code, done.json["nodes_lacking"]) == (Exit.DONE, [])
         assert [[each["speed_percent"] for each in node.asked("SetDocumentSpeed")] for node in nodes] == [[50], [50]]
-        nodes[1].answers["SetDocumentSpeed"] = [InvalidRequest("an old release")]
+        nodes[1].answers["SetDocumentSpeed"] = [Unavailable("it is shutting down")]
         partly = await asyncio.to_thread(called, *command, "--speed", "50", "--json", cwd=tmp_path)
         assert (partly.code, partly.json["nodes_lacking"]) == (Exit.NO, ["n2"])
 

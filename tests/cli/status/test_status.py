@@ -13,6 +13,7 @@ from cluster.client import HandshakeFailed
 from cluster.errors import NotLeader, Unavailable
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
+from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.status.findings import MEMORY_FREE_LOW
 from cluster.tools.status.model import find_cut_off
@@ -104,10 +105,9 @@ async def test_a_cluster_is_unknown_until_its_shards_have_reported(tmp_path: Pat
 
 @pytest.mark.parametrize(
     ("there", "wanted", "given", "enough"),
-    [(1, 3, "", False), (2, 3, "2", True), (1, 3, "2", False), (1, 1, "", True), (3, 3, "", True), (0, 0, "", True)],
+    [(1, 3, "", False), (2, 3, "2", True), (1, 3, "2", False), (1, 1, "", True), (3, 3, "", True)],
 )
 async def test_wait_healthy_waits_for_all_copies(tmp_path: Path, there: int, wanted: int, given: str, enough: bool) -> None:
-    """Nodes of release 0.2.0 say nothing of copies."""
     async with scripted("n1") as nodes:
         well(nodes, copies=there, copies_wanted=wanted)
         arguments = ("--copies", given) if given else ()
@@ -115,7 +115,7 @@ async def test_wait_healthy_waits_for_all_copies(tmp_path: Path, there: int, wan
         assert (found.code, found.json["settled"]) == ((Exit.DONE, True) if enough else (Exit.NO, False))
         assert ["copies" in each["about"] for each in found.json["findings"]] == ([] if enough else [True])
         plain = await typed(nodes, tmp_path, "--json")
-        assert (plain.code, plain.json["state"]) == (Exit.DONE, "healthy"), "programs of release 0.2.0 ask for that"
+        assert (plain.code, plain.json["state"]) == (Exit.DONE, "healthy")
 
 
 @pytest.mark.parametrize(
@@ -126,7 +126,7 @@ async def test_wait_healthy_waits_for_all_copies(tmp_path: Path, there: int, wan
         ({"n2": "HISTORY", "n3": "HISTORY"}, 1, 0, ["incomplete"]),
         ({"n2": "STATE", "n3": "FILES"}, 1, 0, ["incomplete", "incomplete"]),
         (dict.fromkeys(("n1", "n2", "n3"), "UNAVAILABLE_HISTORY"), 3, 1, ["lost_history"]),
-        ({"n3": "UNAVAILABLE_HISTORY"}, 3, 1, ["lost_history"]),  # n1 and n2 run release 0.4
+        ({"n3": "UNAVAILABLE_HISTORY"}, 3, 1, ["lost_history"]),
         ({"n2": "HISTORY", "n3": "UNAVAILABLE_HISTORY"}, 2, 1, ["incomplete", "lost_history"]),
     ],
 )
@@ -155,7 +155,7 @@ async def test_history_is_not_lost_while_a_voter_is_down(tmp_path: Path) -> None
 
 
 async def test_high_latency_is_an_error_that_does_not_block_a_restart(tmp_path: Path) -> None:
-    """Users cause them, perhaps for days. A node of release 0.2.0 tells nothing of it."""
+    """Users cause them, perhaps for days."""
     async with scripted("n1", "n2") as nodes:
         well(nodes)
         hot = {"name": "burn/hot", "ms": 19_000.0, "principal": "eve@acme"}
@@ -168,7 +168,7 @@ async def test_high_latency_is_an_error_that_does_not_block_a_restart(tmp_path: 
             False,
             True,
         )
-        assert [row["node_id"] for row in found.json["recent_work"]] == ["n1"]
+        assert [row["node_id"] for row in found.json["recent_work"]] == ["n1", "n2"]
         assert [each["text"] for each in found.json["findings"]] == [
             "latency is high: p99 2.2 s on n1; 95 % of their time goes to burn/hot, sent by eve@acme"
         ]
@@ -219,7 +219,7 @@ async def test_status_names_the_links_that_lose_data(tmp_path: Path) -> None:
 
 
 async def test_a_cluster_with_incompatible_nodes_is_not_healthy(tmp_path: Path) -> None:
-    """Whichever node is asked first: only the leader knows who does not take its entries. Nodes of 0.1.0 say nothing of it."""
+    """Whichever node is asked first: only the leader knows who does not take its entries."""
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
         lagging = [{"shard_id": shard, "node_id": "n3", "last_index": 7, "for_ms": 9_000 + shard} for shard in (2, 1)]
@@ -274,17 +274,18 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
     [
         ({}, "archive up to date"),
         ({"keeps_versions": True, "lag_ms": 4_000}, "archive lags by 4.0 s"),
-        ({"archive_id": "ab"}, "archive incomplete"),
+        ({"restorable": []}, "archive incomplete"),
         ({"lacks_files": True}, "archive incomplete"),
         (None, "archive incomplete"),
     ],
     ids=["complete", "lagging", "unconfirmed", "files", "a node without an archive"],
 )
 async def test_the_headline_agrees_with_the_findings_about_the_archive(tmp_path: Path, told, headline) -> None:
+    restorable = [{"shard_id": 0}, {"shard_id": 1, "hash_end": HASH_SPACE}]
     async with scripted("n1", "n2") as nodes:
         well(nodes)
         for node in nodes if told is not None else nodes[:1]:
-            said(node, "GetStatus")["archive"] = told or {}
+            said(node, "GetStatus")["archive"] = {"restorable": restorable} | (told or {})
         assert headline in (await typed(nodes, tmp_path)).out
         assert (await typed(nodes, tmp_path, "--json")).json["archive"]["complete"] is ("incomplete" not in headline)
 
@@ -319,7 +320,7 @@ async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> No
     assert text.index("n2 ") < text.index("n10 ")
 
 
-async def test_round_trips_are_shown_on_request_and_unknown_for_an_older_release(tmp_path: Path) -> None:
+async def test_round_trips_are_shown_on_request_and_unknown_where_no_node_has_measured_them(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
         well(nodes)
         said(nodes[0], "GetStatus")["round_trips_us"] = {"n2": 30_100}
@@ -335,38 +336,39 @@ async def test_round_trips_are_shown_on_request_and_unknown_for_an_older_release
 
 async def test_releases_are_distinguished_during_an_upgrade(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
-        well(nodes, version="0.5.0.dev0")
-        said(nodes[2], "GetStatus")["version"] = "0.4.0.dev0"
-        mixed = "2 of 3 nodes have release 0.5.0, 1 has 0.4.0"
+        well(nodes, version="0.9.0")
+        said(nodes[2], "GetStatus")["version"] = "0.8.0"
+        mixed = "2 of 3 nodes have release 0.9.0, 1 has 0.8.0"
         assert mixed in (await asyncio.to_thread(called, "nodes", "--address", nodes[0].address, cwd=tmp_path)).out
         (finding,) = [each for each in (await typed(nodes, tmp_path, "--json")).json["findings"] if each["about"] == "releases"]
         assert (finding["severity"], finding["text"]) == ("note", mixed)
 
 
-async def test_nodes_that_report_the_development_version_of_0_3_0_are_shown_as_that_release(tmp_path: Path) -> None:
+async def test_the_release_of_a_node_that_does_not_respond_comes_from_its_peers(tmp_path: Path) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
-        well(nodes, version="0.3.0.dev0")
-        said(nodes[1], "GetStatus")["version"] = "0.6.0.dev0"
+        well(nodes, version="0.8.0")
+        said(nodes[1], "GetStatus")["version"] = "0.9.0"
         nodes[2].answers["GetStatus"] = [Unavailable("it has no time")]
-        said(nodes[0], "ListNodes")["nodes"][2]["version"] = "0.3.0.dev0"
+        said(nodes[0], "ListNodes")["nodes"][2]["version"] = "0.8.0"
         found = await asyncio.to_thread(called, "nodes", "--json", "--address", nodes[0].address, cwd=tmp_path)
-        assert [row["version"] for row in found.json["nodes"]] == ["0.3.0", "0.6.0.dev0", "0.3.0"]
+        assert [row["version"] for row in found.json["nodes"]] == ["0.8.0", "0.9.0", "0.8.0"]
 
 
 @pytest.mark.parametrize(
-    ("second", "summary"), [("3.11.9", []), ("3.14.0", ["1 of 3 nodes has Python 3.11, 1 has 3.14"])], ids=["patch", "minor"]
+    ("second", "summary"), [("3.11.9", []), ("3.14.0", ["2 of 3 nodes have Python 3.11, 1 has 3.14"])], ids=["patch", "minor"]
 )
 async def test_python_versions_are_listed_and_different_minor_versions_are_noted(
     second: str, summary: list[str], tmp_path: Path
 ) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
-        well(nodes, version="0.4.0")
+        well(nodes, version="0.8.0")
         said(nodes[0], "GetStatus")["python_version"] = "3.11.7"
         said(nodes[1], "GetStatus")["python_version"] = second
+        said(nodes[2], "GetStatus")["python_version"] = "3.11.2"
         found = await asyncio.to_thread(called, "nodes", "--json", "--address", nodes[0].address, cwd=tmp_path)
-        assert [row["python_version"] for row in found.json["nodes"]] == ["3.11.7", second, None]
+        assert [row["python_version"] for row in found.json["nodes"]] == ["3.11.7", second, "3.11.2"]
         lines = (await asyncio.to_thread(called, "nodes", "--address", nodes[0].address, cwd=tmp_path)).out.splitlines()
-        assert [line.split()[-1] for line in lines[:4]] == ["python", "3.11.7", second, "unknown"]
+        assert [line.split()[-1] for line in lines[:4]] == ["python", "3.11.7", second, "3.11.2"]
         assert lines[4:] == summary
         status = (await typed(nodes, tmp_path, "--json")).json
         assert (status["state"], [each["text"] for each in status["findings"]]) == ("healthy", summary)
@@ -374,7 +376,7 @@ async def test_python_versions_are_listed_and_different_minor_versions_are_noted
 
 async def test_a_cluster_of_one_release_has_no_line_about_releases(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
-        well(nodes, version="0.3.0")
+        well(nodes, version="0.8.0")
         assert (await typed(nodes, tmp_path, "--json")).json["findings"] == []
         assert " have " not in (await asyncio.to_thread(called, "nodes", "--address", nodes[0].address, cwd=tmp_path)).out
 
@@ -401,17 +403,6 @@ async def test_wait_healthy_shows_the_progress_of_a_replay(tmp_path: Path, monke
         found = await typed(nodes, tmp_path, "--wait-healthy")
     assert found.code == Exit.DONE
     assert re.findall(r"replaying the log of shard 2: (\d+) entries", found.err) == ["800", "200"]
-
-
-async def test_the_voters_of_an_older_node_come_from_its_list_of_shards(tmp_path: Path) -> None:
-    async with scripted("n1", "n2", "n3", "n4") as nodes:
-        well(nodes, copies=3, copies_wanted=3, failure_domains=[{"label": "zone", "name": "a", "nodes": ["n1"]}])
-        roles = {"n1": "LEADER", "n2": "VOTER", "n3": "VOTER", "n4": "LEARNER"}
-        replicas = [{"node_id": node, "role": f"REPLICA_ROLE_{role}"} for node, role in roles.items()]
-        nodes[0].answers["ListShards"] = [{"shards": [{"shard_id": 1, "replicas": replicas}]}]
-        said(nodes[0], "ListNodes")["nodes"][2]["vitals"] = {"disk_free_bytes": 1, "disk_free_bytes_min": GB}
-        data = (await typed(nodes, tmp_path, "--json")).json
-    assert (data["copies"], data["failures_tolerated"], data["failure_domains"][0]["shards_stopped"]) == (2, 0, [1])
 
 
 def test_expiring_certificates_are_reported_in_advance() -> None:
@@ -523,7 +514,6 @@ def test_sizes_are_readable() -> None:
     ("missing", "command"), [(["n2", "n3"], "moot shards recover --lost n2,n3 --dry-run"), ([], "moot shards list")]
 )
 def test_a_lost_quorum_is_a_finding_with_the_command_that_plans_its_recovery(missing: list[str], command: str) -> None:
-    """A node of release 0.3 does not name the missing voters."""
     (found,) = findings({**cluster_of(), "shards_without_quorum": [1], "voters_missing": missing}, 0)
     assert (found["severity"], found["about"]) == ("error", "quorum")
     assert found["next"].endswith(command)

@@ -18,6 +18,7 @@ from cluster.node.admin import access
 from cluster.node.admin.context import AdminContext, Row, Security
 from cluster.node.system_document import SystemDocumentClient
 from cluster.shard.model.code.deployments import Space
+from tests.node.admin.full_requests import full_request
 from tests.shard.system.access_cluster import Cluster
 
 KEY = Ed25519PrivateKey.generate()
@@ -56,8 +57,6 @@ class Node:
                     ),
                 ),
                 nodes=lambda: nodes,
-                versions=dict,
-                router_versions=dict,
                 system_document=self,
                 security=Security(signer, FINGERPRINT, "PEM") if secure else None,
             ),
@@ -83,7 +82,7 @@ class Node:
         assert self.cluster.instance.metadata.version == version
 
     async def add(self, name: str = "staff") -> Row:
-        return await access.add_authority(self.context, {"name": name, "reason": "people", "issuer": "", "anonymous": False})
+        return await access.add_authority(self.context, full_request("AddAuthority", name=name, reason="people"))
 
     async def token(self, who: str, duration_ms: int = 60_000, *spaces: str) -> Row:
         request = {"principal": who, "duration_ms": duration_ms, "spaces": list(spaces)}

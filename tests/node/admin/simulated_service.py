@@ -6,20 +6,17 @@ from functools import cache
 from types import SimpleNamespace
 
 import msgspec
-from google.protobuf.message_factory import GetMessageClass
 
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
 from cluster.node.system_document import SystemDocumentClient
-from cluster.router.grpc.admin import from_dict, to_dict
-from cluster.v1 import admin_pb2
+from tests.node.admin.full_requests import full_request
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import World
 
 OPERATOR = "root@acme"
-_METHODS = admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods_by_name
 LOADER = SimpleNamespace(load=cache(AnyLoader().load))
 """Compiles each bundle only once for all nodes and tests."""
 
@@ -65,8 +62,7 @@ class Admin:
 
     async def call(self, method, **fields):
         """Call a method with a request that has the defaults of admin.proto in all other fields."""
-        request = from_dict(GetMessageClass(_METHODS[method].input_type), fields)
-        return await self._service.call(method, to_dict(request), OPERATOR)
+        return await self._service.call(method, full_request(method, **fields), OPERATOR)
 
     def miss(self, channel, **request):
         """Commit a change of the metadata, of which the node learns only when it next sends an operation."""

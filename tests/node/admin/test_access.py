@@ -26,6 +26,7 @@ from cluster.router.auth.token_identity import TokenIdentity
 from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.system.access import INVITATIONS_MAX
 from tests.node.admin.admin_node import FINGERPRINT, KEY, Node
+from tests.node.admin.full_requests import full_request
 
 DAY_MS = 86_400_000
 
@@ -72,7 +73,7 @@ async def test_a_token_of_a_known_authority_and_what_its_user_needs() -> None:
 
 async def test_a_caller_without_a_token_is_the_only_user_of_an_anonymous_authority() -> None:
     node = Node()
-    public = {"name": "public", "reason": "", "issuer": "", "anonymous": True, "spaces": ["chat"]}
+    public = full_request("AddAuthority", name="public", anonymous=True, spaces=["chat"])
     assert await access.add_authority(node.context, public) == {"changed": True}
     shown = (await access.list_access(node.context, {}))["authorities"][0]
     assert (shown["anonymous"], shown["spaces"]) == (True, ["chat"])

@@ -10,6 +10,7 @@ from cluster.node.admin import access
 from cluster.node.admin.access import AUDIENCES_MAX
 from tests.foundation.security.providers import auth0
 from tests.node.admin.admin_node import Node
+from tests.node.admin.full_requests import full_request
 
 PROVIDER = auth0("https://127.0.0.1")
 KEYS = json.dumps(PROVIDER.key_set).encode()
@@ -17,7 +18,7 @@ ISSUER = {"issuer": PROVIDER.issuer, "audience": PROVIDER.audience, "spaces": []
 
 
 async def add(node, **fields):
-    usual = {"name": "acme", "reason": "", "anonymous": False, "keys": KEYS, "ca": "", **ISSUER}
+    usual = full_request("AddAuthority", name="acme", keys=KEYS, **ISSUER)
     return await access.add_authority(node.context, usual | fields)
 
 

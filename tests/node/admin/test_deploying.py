@@ -1,11 +1,10 @@
-"""Tests for deployments to a real cluster, including current code in a cluster that the previous release created."""
+"""Tests for deployments to a real cluster."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
 import time
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -24,6 +23,7 @@ from cluster.simulate.node import SimulatedNode
 from cluster.tools.local.examples import deploy_examples, example
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.membership.founding import a_cluster, comes, prepared
+from tests.stored_bundles import stored
 
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"
 
@@ -161,7 +161,7 @@ async def test_an_ignored_override_is_reported_until_the_same_source_is_deployed
         async def exposures() -> list[tuple[str, str]]:
             return [(each.space, each.what) for each in (await client.admin("ListSpaces", with_exposures=True)).exposures]
 
-        await client.admin("DeploySpace", space="board", bundle=replace(code, format=3).encode())
+        await client.admin("DeploySpace", space="board", bundle=stored(code, 3, pinned=False).encode())
         board = client.document("board", "one")
         await board.create()
         await board.send("quote")
@@ -193,13 +193,12 @@ async def test_only_an_unused_example_gives_way_to_other_code(tmp_path: Path) ->
 
 @pytest.mark.slow
 async def test_an_unmarked_example_of_an_earlier_release_gives_way_but_a_copy_does_not(tmp_path: Path) -> None:
-    released = replace(bundle.from_path(example("counter")), format=5).encode()  # the source is that of release 0.5.0
+    released = stored(bundle.from_path(example("counter")), 5, pinned=False).encode()  # the source is that of release 0.5.0
     project = bundle.from_source(FIRST).encode()
     async with (
         a_cluster(tmp_path) as (node, _),
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme") as client,
     ):
-        await client.admin("FinishUpgrade")
         for space in ("counter", "copy"):
             await client.admin("DeploySpace", space=space, bundle=released)
 

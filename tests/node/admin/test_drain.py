@@ -27,7 +27,7 @@ async def test_a_drain_does_not_cancel_a_decommission() -> None:
         routing=SimpleNamespace(map=SimpleNamespace(shards=())),
     )
     nothing_sent = SimpleNamespace(registered_node=lambda name: leaving)
-    request = {"node_id": "n2", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
+    request = {"node_id": "n2", "host": "", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
     answer = await change_standing(cast(Any, core), [], cast(Any, nothing_sent), request)
     assert (answer["standing"], answer["changed"]) == ("NODE_STANDING_DECOMMISSIONING", False)
 

@@ -15,7 +15,6 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.failed_commands import NO_FAILURES, Dropped, FailedCommand
 from cluster.shard.persistence import failing_documents
 from cluster.shard.storage.keys import checkpoint_name
-from cluster.shard.system.program import REQUIRE_CHANNEL
 from cluster.tools.dashboard.poller import parts_of
 from cluster.tools.status.halts import failure_warnings
 from tests.node.admin.simulated_service import Admin
@@ -46,7 +45,7 @@ def test_unsaved_changes_override_the_index():
 @pytest.mark.parametrize(("sees_names", "named"), [(True, "a/1, a/2, a/3 and others"), (False, "documents of a")])
 def test_only_operators_see_keys_and_deleted_spaces_are_not_reported(sees_names, named):
     replica = SimpleNamespace(leads=True, health=SimpleNamespace(may_read=True), cache=CACHE)
-    core = SimpleNamespace(replicas={1: replica}, metadata=SimpleNamespace(semantics=8, deleted={"c"}))
+    core = SimpleNamespace(replicas={1: replica}, metadata=SimpleNamespace(deleted={"c"}))
     rows = asyncio.run(failures.failing_spaces(SimpleNamespace(core=core), sees_names=sees_names))
     assert [(row["space"], bool(row["keys"])) for row in rows] == [("a", sees_names), ("ab", sees_names)]
     text, remedy = next(failure_warnings(rows))
@@ -55,7 +54,7 @@ def test_only_operators_see_keys_and_deleted_spaces_are_not_reported(sees_names,
 
 
 def test_a_malformed_page_token_is_rejected():
-    core = SimpleNamespace(metadata=SimpleNamespace(semantics=8, space=str))
+    core = SimpleNamespace(metadata=SimpleNamespace(space=str))
     with pytest.raises(InvalidRequest, match="page token"):
         asyncio.run(failures.list_failures(SimpleNamespace(core=core), {"space": "a", "key": "", "page_token": "x"}))
 
@@ -66,7 +65,7 @@ def test_the_status_shows_a_few_keys_from_the_shards_that_the_node_leads_and_can
         return SimpleNamespace(leads=leads, health=SimpleNamespace(may_read=may_read), cache=cache)
 
     replicas = [replica("x", leads=False), replica("y", may_read=False), replica("123"), replica("456"), replica("7")]
-    core = SimpleNamespace(replicas=dict(enumerate(replicas)), metadata=SimpleNamespace(semantics=8, deleted=set()))
+    core = SimpleNamespace(replicas=dict(enumerate(replicas)), metadata=SimpleNamespace(deleted=set()))
     rows = asyncio.run(failures.failing_spaces(SimpleNamespace(core=core), sees_names=True))
     assert rows == [{"space": "a", "keys": list("12345"), "kept": True}]
 
@@ -81,7 +80,7 @@ async def test_pages_list_every_failure_once_in_the_order_of_the_hash_ranges():
 
     shards = [SimpleNamespace(shard=shard, end=end) for shard, end in ends.items()]
     routing = SimpleNamespace(map=SimpleNamespace(shards=shards))
-    core = SimpleNamespace(metadata=SimpleNamespace(semantics=8, space=str), routing=routing)
+    core = SimpleNamespace(metadata=SimpleNamespace(space=str), routing=routing)
     context = SimpleNamespace(core=core, leaders=SimpleNamespace(call=find))
     token = ""
     for listed in ("ab", "c", "de", "f"):
@@ -123,18 +122,6 @@ async def test_a_leader_refuses_to_list_documents_that_its_shard_does_not_have()
         await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally", elsewhere))
     with pytest.raises(Unavailable, match="was just split"):
         await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally", end=HASH_SPACE))
-
-
-async def test_failures_are_available_as_soon_as_the_upgrade_is_finished_at_any_node():
-    admin = Admin(nodes=3)
-    with pytest.raises(InvalidRequest, match="finish-upgrade"):
-        await admin.call("ListFailures", space="tally")
-    with pytest.raises(InvalidRequest, match="finish-upgrade"):
-        await admin.call("ResolveFailure", document={"space": "tally", "key": "a"}, position={"epoch": 1, "index": 1})
-
-    admin.miss(REQUIRE_CHANNEL, protocol=8)
-    with pytest.raises(UnknownSpace):
-        await admin.call("ListFailures", space="other")
 
 
 async def test_a_leader_lets_other_work_run_between_the_documents_that_it_lists():

@@ -15,6 +15,7 @@ from cluster.ids import DocumentId
 from cluster.node.admin.spaces.documents import fork_document
 from cluster.node.system_document import SystemDocumentClient
 from cluster.shard.model.document import decode_record
+from tests.node.admin.full_requests import full_request
 from tests.node.core.files.album import ALBUM, SOURCE, opened
 from tests.node.core.world import Client
 
@@ -28,7 +29,7 @@ async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> A
 
     core = client.node.core
     context: Any = SimpleNamespace(core=core, ask=ask, system_document=SystemDocumentClient(core, ask))
-    request = {"document": {"space": space, "key": "copy"}, "position": {"epoch": 1, "index": 1}, "seen_by": ""}
+    request = full_request("ForkDocument", document={"space": space, "key": "copy"}, position={"epoch": 1, "index": 1})
     return await fork_document(context, request | {"source": "album/wall", "code_hash": code, "state": state}, "ann@moot")
 
 

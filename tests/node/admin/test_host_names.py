@@ -8,7 +8,6 @@ import json
 import ssl
 import time
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -16,11 +15,9 @@ from cluster.client import connect
 from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
 from cluster.foundation.access import on_behalf_of
 from cluster.foundation.security.tokens import TokenSigner
-from cluster.node.admin.spaces.hosts import would_change
 from cluster.node.membership.credentials import load_credentials
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.hosts import AssignHosts, decide
-from cluster.shard.system.program import OPERATOR
 from tests.node.membership.founding import a_cluster
 from tests.router.http.sites import QUIZ, SOURCE, site
 from tests.shard.system.access_cluster import Cluster
@@ -32,14 +29,6 @@ from tests.shard.system.access_cluster import Cluster
 def test_invalid_names_are_rejected(name: str) -> None:
     with pytest.raises(InvalidRequest, match="invalid host name"):
         decide(AssignHosts("quiz", (name,)), ClusterMetadata(), "", 0)
-
-
-def test_no_name_is_assigned_while_older_nodes_may_join() -> None:
-    context, request = Mock(), AssignHosts("quiz", (QUIZ,))
-    context.core.metadata.current, context.system_document.sender = ClusterMetadata(bundle_format=3), OPERATOR
-    with pytest.raises(InvalidRequest, match="finish-upgrade"):
-        would_change(context, request, 3)
-    assert would_change(context, request, 4)
 
 
 def test_the_system_document_checks_the_role_again() -> None:

@@ -1,7 +1,7 @@
 """Tests for admin calls to a shard's leader: their wire format, and which node responds.
 
-`leader_messages.txt` holds each call as the release that introduced it encodes it: the method, the request and the response,
-each on its own line.
+`leader_messages.txt` holds each call as the previous release encodes it: the method, the request and the response, each on its
+own line.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def test_every_method_has_a_recorded_call() -> None:
 
 
 @pytest.mark.parametrize(("method", "request_sent", "response_sent"), RECORDED)
-def test_bytes_of_the_first_release_are_understood_and_sent(method: str, request_sent: str, response_sent: str) -> None:
+def test_bytes_of_the_previous_release_are_understood_and_sent(method: str, request_sent: str, response_sent: str) -> None:
     for sent, kind in ((request_sent, METHODS[method].request), (response_sent, METHODS[method].response)):
         assert msgspec.json.encode(msgspec.json.decode(sent, type=kind)) == sent.encode()
 

@@ -6,8 +6,6 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from msgspec import UNSET
-from msgspec.structs import replace
 
 from cluster.errors import CodeMissing
 from cluster.node.admin.leader_messages import FIND_HELD
@@ -25,14 +23,14 @@ HOUR_MS = 3_600_000
 class Context:
     """The admin context of a node whose documents each have an alarm, and are not in memory. Only the last has an ask."""
 
-    def __init__(self, *, resumes=True):
+    def __init__(self):
         world, self.client = clocks(nodes=1, shards=1, cache_bytes_max=1)
         for key in KEYS:
             make(self.client, key)
             send(self.client, key, "arm", name="late", after_ms=2 * HOUR_MS)
         send(self.client, KEYS[-1], "ask", who="bob", question="why", within_ms=3 * HOUR_MS)
         world.run(7_000)
-        self.world, self.core, self.resumes = world, leader_of(world, "a").core, resumes
+        self.world, self.core = world, leader_of(world, "a").core
         self.leaders, self.code = SimpleNamespace(call=self.call), SimpleNamespace(run_long=self.run_long)
         self.slices = self.calls = 0
 
@@ -43,22 +41,21 @@ class Context:
     async def call(self, method, shard, request):
         self.calls += 1
         serve = searches.find_held_as_leader if method is FIND_HELD else searches.find_pending_as_leader
-        return await serve(self, request if self.resumes else replace(request, after=UNSET))
+        return await serve(self, request)
 
     async def find_held(self):
         return await searches.find_held(self, self.core.metadata.space("clock"), ["rung", "asked"], Plan())
 
 
-@pytest.mark.parametrize("resumes", [True, False], ids=["resuming", "older caller"])
 @pytest.mark.parametrize(("limit", "indexed_max"), [("ROWS_MAX", 1), ("BYTES_MAX", 100)])
-async def test_a_search_finds_exactly_what_documents_use(monkeypatch, resumes, limit, indexed_max):
-    context = Context(resumes=resumes)
+async def test_a_search_finds_exactly_what_documents_use(monkeypatch, limit, indexed_max):
+    context = Context()
     monkeypatch.setattr(slice_budget, limit, 1)
     monkeypatch.setattr(pending_handlers, "INDEXED_MAX", indexed_max)
     monkeypatch.setattr(searches, "SLICES_PER_CALL", 2)
 
     assert await searches.find_pending(context, "clock", frozenset({"ring", "told", "unused"})) == {"ring", "told"}
-    assert (context.slices, context.calls) == (len(KEYS) + 1, 3 if resumes else 1), "each slice has one document"
+    assert (context.slices, context.calls) == (len(KEYS) + 1, 3), "each slice has one document"
     assert await context.find_held() == ["asked"]
 
 

@@ -1,33 +1,24 @@
-"""Tests that space settings are blocked until the cluster's log version supports them."""
+"""Tests for the validation and the commit of a space's settings."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import cast
-from unittest.mock import AsyncMock
 
 import pytest
 
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.settings import configure_space
-from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
 
 @pytest.mark.parametrize(
-    ("space", "settings", "semantics", "told"),
-    [
-        ("chat", {"steps_max": "5000"}, SEMANTICS_MIN, "release 0.1"),
-        ("chat", {}, SEMANTICS, "no settings were given"),
-        (ACCOUNTS, {"steps_max": "5000"}, SEMANTICS, "built-in space"),
-    ],
+    ("space", "settings", "told"), [("chat", {}, "no settings were given"), (ACCOUNTS, {"steps_max": "5000"}, "built-in space")]
 )
-async def test_an_invalid_setting_is_rejected_before_it_is_committed(
-    space: str, settings: dict[str, str], semantics: int, told: str
-) -> None:
-    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
+async def test_an_invalid_setting_is_rejected_before_it_is_committed(space: str, settings: dict[str, str], told: str) -> None:
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))  # nothing can be sent
     with pytest.raises(InvalidRequest, match=told):
         await configure_space(context, {"space": space, "settings": settings, "reason": ""})
@@ -47,7 +38,7 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
     def never(*_: object) -> bool:
         raise AssertionError("nobody has to compile anything")
 
-    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name, code_hash=b"code"), semantics=SEMANTICS)
+    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name, code_hash=b"code"))
     programs = SimpleNamespace(compilations=SimpleNamespace(has=never))
     core = SimpleNamespace(
         node="n1",
@@ -71,12 +62,4 @@ async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(
     metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))
     with pytest.raises(InvalidSetting):
-        await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})
-
-
-@pytest.mark.parametrize(("semantics", "settings"), [(4, {"page_policy": '"img-src https:"'}), (5, {"page_spaces": '"wiki"'})])
-async def test_a_setting_is_not_logged_while_older_nodes_may_apply_it(semantics: int, settings: dict[str, str]) -> None:
-    metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name), semantics=semantics)
-    context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata), system_document=AsyncMock()))
-    with pytest.raises(InvalidRequest, match="finish-upgrade"):
         await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})

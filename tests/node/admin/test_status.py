@@ -102,7 +102,7 @@ def test_a_node_measures_itself_and_a_missing_report_is_not_zero(tmp_path: Path)
     said = resource_usage_row(Load(NodeId("n1"), 1, 1, disk_free_mib=5, disk_free_mib_min=0, memory_mib=3, memory_free_mib=7))
     assert said is not None
     assert (said["disk_free_bytes"], said["disk_free_bytes_min"]) == (5 * MEBIBYTE, 0)
-    assert resource_usage_row(None) is resource_usage_row(Load(NodeId("n1"), 1, 1)) is None, "a former release says nothing"
+    assert resource_usage_row(None) is resource_usage_row(Load(NodeId("n1"), 1, 1)) is None
 
 
 async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Tests for finalizing a cluster upgrade, with and without a deployment."""
+"""Tests for finalizing a cluster upgrade."""
 
 from __future__ import annotations
 
@@ -8,11 +8,9 @@ import msgspec
 import pytest
 
 from cluster import __version__
-from cluster.documents.deploy import bundle
-from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.errors import InvalidRequest
 from cluster.node.admin.node_calls import NodeAnswer
-from cluster.node.admin.spaces.deployments import _check_releases
-from cluster.node.admin.upgrade import find_peers_below, finish_upgrade
+from cluster.node.admin.upgrade import finish_upgrade
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.core.world import tallies
 
@@ -45,9 +43,9 @@ def context():
 
 
 OBSTACLES = {
-    "older node": (lambda context: context.versions().update(n2=3), "older release is running on n2;"),
-    "older router": (lambda context: context.router_versions().update({"r1+0a": 4}), "older release is running on r1;"),
-    "older router of another node": (lambda context: context.remote["n2"].update(r3="0.6.0"), "is running on r3;"),
+    "older node": (lambda context: context.versions().update(n2=8), "older release is running on n2;"),
+    "older router": (lambda context: context.router_versions().update({"r1+0a": 8}), "older release is running on r1;"),
+    "older router of another node": (lambda context: context.remote["n2"].update(r3="0.8.0"), "is running on r3;"),
     "silent node": (lambda context: context.remote.clear(), "no response from n2;"),
     "disconnected node": (lambda context: context.versions().clear(), "no response from n2;"),
 }
@@ -56,34 +54,14 @@ OBSTACLES = {
 @pytest.mark.parametrize(("obstruct", "message"), OBSTACLES.values(), ids=OBSTACLES)
 async def test_an_upgrade_is_finished_only_when_all_nodes_and_routers_are_known_to_be_upgraded(context, obstruct, message):
     obstruct(context)
+    before = context.core.metadata.current
     with pytest.raises(InvalidRequest, match=message):
         await finish_upgrade(context, {})
-    assert context.core.metadata.semantics == 1
+    assert context.core.metadata.current == before
 
 
 async def test_finishing_an_upgrade_again_succeeds_although_a_node_is_down(context):
     assert await finish_upgrade(context, {}) == {"changed": True}
-    assert context.core.metadata.semantics == PROTOCOL_VERSION_MAX
+    assert context.core.metadata.current.protocol == PROTOCOL_VERSION_MAX
     context.remote.clear()
     assert await finish_upgrade(context, {}) == {"changed": False}
-
-
-def code_in(format):
-    return bundle.from_source("x = 1\n").pinned(format).encode()
-
-
-@pytest.mark.parametrize(
-    ("obstacle", "name", "supported"),
-    [("older node", "n2", 3), ("older router", "r1", 4), ("older router of another node", "r3", 6)],
-)
-async def test_a_new_edition_waits_until_every_node_and_router_has_it(context, obstacle, name, supported):
-    await _check_releases(context, code_in(bundle.FORMAT))
-    OBSTACLES[obstacle][0](context)
-    await _check_releases(context, code_in(supported))
-    with pytest.raises(InvalidBundle, match=f"release: {name} cannot run"):
-        await _check_releases(context, code_in(supported + 1))
-
-
-async def test_a_silent_node_does_not_block_a_deployment(context):
-    context.remote.clear()
-    assert await find_peers_below(context, PROTOCOL_VERSION_MAX) == {}

@@ -17,7 +17,6 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.format import begin_boot
 from cluster.shard.storage.rocks import RocksEngine, RocksSettings
-from tests.cli.terminal import called
 from tests.upgrade.searched_notes import files_with
 
 CLUSTER, NODE = b"c" * 16, NodeId("n1")
@@ -246,20 +245,3 @@ def test_a_compaction_does_not_log_a_deleted_word(tmp_path):
         engine._shrink()
     boot(tmp_path)
     assert files_with(tmp_path / STORE, WORD) == []
-
-
-@pytest.mark.slow
-def test_the_command_removes_the_words_from_every_file_of_every_stopped_process(tmp_path):
-    assert called("node", "drop-indexes", "missing", cwd=tmp_path).code == 2
-    assert not (tmp_path / "missing").exists()
-    paths = [tmp_path / "process-1", tmp_path / "process-2"]
-    for path in paths:
-        store_postings(path)
-    with closing(opened(paths[0])[0]):
-        assert "another process is using" in called("node", "drop-indexes", ".", cwd=tmp_path).err
-
-    assert called("node", "drop-indexes", ".", cwd=tmp_path).code == 0
-    for path in paths:
-        assert files_with(path / STORE, WORD) == []
-        with closing(opened(path)[0]) as engine:
-            assert waiting(engine) == TIMERS

@@ -264,7 +264,6 @@ def test_log_version_7_keeps_nothing_in_the_checkpoint(bell, monkeypatch):
     monkeypatch.setitem(RULES, 8, RULES[7])
     start(bell, "alarm")
     assert len(msgspec.msgpack.decode(bell.node.document(bell.document).record())) == 12, "as release 0.7 writes it"
-    assert [each.is_final for each in bell.node.failures] == [True]
 
 
 def test_a_failure_is_recorded_at_the_position_of_its_command(bell):
@@ -272,11 +271,10 @@ def test_a_failure_is_recorded_at_the_position_of_its_command(bell):
     assert [each.position for each in failed(bell).kept] == [(1, 3)]
 
 
-def test_a_repeating_alarm_is_never_a_final_failure_even_when_an_operator_repeats_it(bell):
+def test_a_later_firing_clears_the_failure_of_a_repeating_alarm_even_after_an_operator_repeats_it(bell):
     start(bell, "every")
     with pytest.raises(HandlerFailed):
         order(bell, Kind.REPEAT, failed(bell).kept[0])
-    assert [each.is_final for each in bell.node.failures] == [False, False]
     bell.visitor(ANN).mend()
     bell.advance(SECOND)
     assert not failed(bell)

@@ -81,11 +81,11 @@ async def test_a_time_at_which_commands_are_missing_has_no_position(history, tim
 @pytest.mark.parametrize(
     ("history", "deleted", "kinds", "whole"),
     [
-        ("1.1 create, 1.2 send", False, "create send", True),
+        ("1.1 create first, 1.2 send", False, "create send", True),
         ("5.1 create first, 5.2 send", False, "create send", True),
         ("5.1 create, 5.2 send", False, "create send", False),
         ("1.4 send, 1.5 send", False, "send send", False),
-        ("1.1 create failed, 2.1 create", False, "create create", True),
+        ("1.1 create failed first, 2.1 create", False, "create create", True),
         ("1.3 erase, 2.1 create", False, "create", False),
         ("1.4 sent, 1.5 forget, 1.6 create failed, 2.1 create", False, "create", False),
         ("1.4 sent, 1.5 send", False, "sent send", False),

@@ -28,7 +28,6 @@ def test_answers_are_slow_if_clients_wait_and_nodes_are_busy() -> None:
     assert slow_answers([node("n1", 2_200.0, 4_000, hot)]) is None, "they wait for something else, such as an election"
     assert slow_answers([node("n1", 100.0, 20_000, hot)]) is None, "a busy node may be quick"
     assert slow_answers([node("n1", None, 20_000, hot)]) is None
-    assert slow_answers([]) is None, "all nodes have release 0.2.0"
 
 
 def test_the_node_that_is_busy_is_named_if_others_wait_for_it() -> None:
@@ -69,12 +68,10 @@ def test_names_cannot_change_what_a_terminal_shows() -> None:
 
 def test_a_caller_who_cannot_see_names_still_sees_the_duration() -> None:
     answer = admin_pb2.GetStatusResponse(node_id="n1")
-    assert slowness_row(answer) is None, "release 0.2.0 says nothing"
     answer.recent_work.window_ms = answer.recent_work.busy_ms = 10_000
     answer.recent_work.calls, answer.recent_work.p99_ms = 9, 700.0
     answer.recent_work.longest.ms = 600
     row = slowness_row(answer)
-    assert row is not None
     assert slow_answers([row]) == (
         "latency is high: p99 700 ms on n1",
         "an operator can see the source of the load in moot status",

@@ -10,7 +10,8 @@ from cluster.tools.status.verdict import diagnose
 from tests.tools.status.facts import cluster_of
 
 FAULTS = ("", "dead", "silent", "full", "halted", "incomplete", "replaying")
-ARCHIVE = dict.fromkeys(("ended", "trouble", "replaces", "keeps_versions", "lacks_files", "archive_id", "unidentified"), "")
+ARCHIVE = dict.fromkeys(("ended", "trouble", "replaces", "keeps_versions", "lacks_files", "archive_id"), "")
+ARCHIVE |= {"restorable": []}
 ARCHIVE |= {"files_to_fetch": 0, "shards_cut": [], "shards_without_base": [], "shards_without_packs": []}
 ARCHIVE |= {"node_id": "n1", "location": "s3://b/moot", "key_file": "", "machine_credentials": False}
 

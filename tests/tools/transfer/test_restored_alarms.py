@@ -9,17 +9,17 @@ import msgspec
 import pytest
 
 from chaos.sim.admin_calls import call_admin
-from cluster.documents.deploy.bundle import from_source
+from cluster.documents.deploy.bundle import FORMAT, from_source
 from cluster.documents.execution.copied_state import LATE_MS_MAX, alarms_in
 from cluster.errors import FileGone, InvalidPatch, InvalidRequest
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.replay.verify import replay
-from cluster.shard.model.entries import RULES, SEMANTICS
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer import overdue_alarms
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
+from tests.stored_bundles import stored
 
 TIMER = """
 from datetime import timedelta
@@ -80,8 +80,8 @@ class Cluster:
         self.deploy(source)
         self.admin = partial(call_admin, self.node.core, self.ask, None)
 
-    def deploy(self, source, format=8):
-        self.node.deploy("s", from_source(source).pinned(format).encode())
+    def deploy(self, source, format=FORMAT):
+        self.node.deploy("s", stored(from_source(source), format).encode())
 
     async def ask(self, operation, timeout_ms=0):
         replies = []
@@ -279,7 +279,7 @@ async def test_a_state_is_rejected_if_an_overdue_alarm_fails(team, target):
         await team.put_back(target, snapshot, with_alarms=True)
 
 
-@pytest.mark.parametrize("tool", ["restore", "patch", "erasure", "deployment", "deployment in edition 0.7"])
+@pytest.mark.parametrize("tool", ["restore", "patch", "erasure", "deployment", "deployment in format 7"])
 async def test_a_token_is_accepted_again_after_its_claims_are_forgotten(team, tool):
     snapshot = await team.snapshot()
     await team.identify()
@@ -291,42 +291,13 @@ async def test_a_token_is_accepted_again_after_its_claims_are_forgotten(team, to
     elif tool == "erasure":
         team.node.operator(Kind.ERASE, A, ANN, {"reason": "test", "history": True})
     else:
-        team.deploy(TIMER + ROLES + "# changed\n", 7 if "0.7" in tool else 8)
+        team.deploy(TIMER + ROLES + "# changed\n", 7 if "format 7" in tool else FORMAT)
 
     before = (await team.view())["runs"]
     for _ in range(2):
         await team.identify()
-    assert (await team.view())["runs"] - before == ("0.7" not in tool)
+    assert (await team.view())["runs"] - before == ("format 7" not in tool)
     assert tool == "erasure" or team.replays(A)
-
-
-async def test_nothing_new_is_logged_while_older_nodes_may_join(team, monkeypatch):
-    monkeypatch.setitem(RULES, SEMANTICS, RULES[7])
-    snapshot = await team.snapshot()
-    await team.identify()
-    for target, options in ((A, {}), (A, {"with_alarms": True}), (B, {"with_alarms": True})):
-        with pytest.raises(InvalidRequest, match="finish-upgrade"):
-            await team.put_back(target, snapshot, **options)
-
-    await team.admin("RepairDocument", document=A._asdict(), reason="r", patch=b'[{"op": "add", "path": "/runs", "value": 5}]')
-    team.node.operator(Kind.ERASE, A, ANN, {"reason": "test", "history": True})
-    await team.identify()
-    assert (await team.view())["runs"] == 5
-
-
-@each_target
-async def test_alarms_are_not_sent_to_a_node_that_ignores_them(timer, target):
-    async def older_admin(method, with_alarms=False, **fields):
-        return await admin(method, **fields)
-
-    await timer.send("set", word="any", ms=1_000)
-    snapshot = await timer.snapshot()
-    timer.wait(2_000)
-    before, admin = await timer.snapshot(), timer.admin
-    timer.admin = older_admin
-    with pytest.raises(InvalidRequest, match=r"a release before 0\.8"):
-        await timer.put_back(target, snapshot, with_alarms=True)
-    assert await timer.snapshot() == before
 
 
 async def test_a_state_is_rejected_if_it_has_too_many_overdue_alarms(team, monkeypatch):

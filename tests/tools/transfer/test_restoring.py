@@ -15,14 +15,11 @@ import pytest
 
 from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
-from cluster.client.failures import error_of_rpc
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.execution.copied_state import alarms_in
-from cluster.errors import FileGone, InvalidRequest
+from cluster.errors import FileGone
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.http2.status import RpcError, StatusCode
 from cluster.ids import DocumentId
-from cluster.shard.model.entries import RULES
 from cluster.shard.storage.engine import Batch
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
 from tests.cli.terminal import called, patience
@@ -195,7 +192,6 @@ async def test_every_command_reports_alarms_and_restores_them_on_request(tmp_pat
     (tmp_path / "book.py").write_text(BOOK.replace("ctx.after(timedelta(days=1), self.ring)", RESET))
     async with site(tmp_path) as here, site(tmp_path, "past") as past:
         await here.moot("space deploy s book.py")
-        await here.client.admin("FinishUpgrade")
         index = (await here.client.send("s", "a", "wipe")).position.index
         good, time = await alarms_of("s/a"), await now()
         await here.moot("space export s s.jsonl")
@@ -331,36 +327,3 @@ async def test_a_dropped_file_comes_from_the_archive_or_the_dry_run_fails(tmp_pa
         await Restorer(client.admin, "r", dry_run=True).replace(snapshot.source, snapshot)
         await Restorer(client.admin, "r").replace(snapshot.source, snapshot)
         assert (await client.blob("s", "a", hash)).data == FILM
-
-
-@pytest.mark.parametrize("node_is_old", [False, True])
-async def test_what_release_0_4_could_restore_works_before_the_upgrade_is_finished(tmp_path, monkeypatch, node_is_old):
-    async with wiped_book(tmp_path) as (node, client, snapshot):
-        await client.send("s", "a", "type", {"text": "b"})
-        semantics = node.core.metadata.semantics
-        monkeypatch.setitem(RULES, semantics, RULES[semantics]._replace(restores=False))
-
-        async def admin(method, **fields):
-            if node_is_old and method == "RestoreDocument":
-                raise error_of_rpc(RpcError(StatusCode.UNIMPLEMENTED, "unknown gRPC method"))
-            return await client.admin(method, **fields)
-
-        before = await current_snapshot(admin, snapshot.source)
-        planned = await Restorer(admin, "r", dry_run=True).replace(snapshot.source, snapshot)
-        assert await current_snapshot(admin, snapshot.source) == before
-        assert (await Restorer(admin, "r").replace(snapshot.source, snapshot)).patch == planned.patch != []
-        await Restorer(admin).create(DocumentId("s", "b"), snapshot)
-        assert (await client.read("s", "a")).value == (await client.read("s", "b")).value
-
-
-async def test_a_file_cannot_be_restored_while_older_nodes_may_join(tmp_path, monkeypatch):
-    async with wiped_book(tmp_path) as (node, client, snapshot):
-        await client.send("s", "a", "wipe")
-        semantics = node.core.metadata.semantics
-        assert not RULES[4].restores
-        monkeypatch.setitem(RULES, semantics, RULES[semantics]._replace(restores=False))
-        with pytest.raises(InvalidRequest, match="finish-upgrade"):
-            await Restorer(client.admin, "r").replace(snapshot.source, snapshot)
-        with pytest.raises(InvalidRequest, match="finish-upgrade"):
-            await Restorer(client.admin, dry_run=True).create(DocumentId("s", "b"), snapshot)
-        assert (await Restorer(client.admin).create(DocumentId("s", "b"), snapshot)).outcome == "created"

@@ -35,7 +35,7 @@ NOTE = "a dry run cannot consult other documents' policies, so the constructor m
 
 
 def bundle_of(source):
-    return replace(from_source(source).pinned(8), entry="document:Ticket").encode()
+    return replace(from_source(source), entry="document:Ticket").encode()
 
 
 PLAIN = bundle_of(SOURCE)

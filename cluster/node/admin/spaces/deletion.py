@@ -11,7 +11,6 @@ from cluster.shard.archive.names import DAY_MS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.purging import holds_documents
-from cluster.shard.system.deletions import check_supported
 from cluster.shard.system.program import DELETE_SPACE_CHANNEL
 
 
@@ -28,7 +27,6 @@ async def delete_space(context: AdminContext, request: Row) -> Row:
         await context.system_document.catch_up()
     if name not in metadata.deleted:
         metadata.space(name)
-        check_supported(metadata.current)  # an older replica could not apply the command
         if request["check_only"]:
             return {"changed": True}
         answer = await context.system_document.decide(DELETE_SPACE_CHANNEL, {"space": name})

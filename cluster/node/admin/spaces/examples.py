@@ -11,12 +11,11 @@ from cluster.ids import SYSTEM_SHARD
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest
 from cluster.shard.model.code.deployments import Space
-from cluster.shard.model.entries import RULES
 
 
 def is_example(context: AdminContext, space: Space) -> bool:
-    """Whether a space has never had other code than an example, and all nodes can apply its replacement."""
-    if len(space.all_deployments) > 1 or not RULES[context.core.metadata.semantics].replaces_examples:
+    """Whether a space has never had other code than an example."""
+    if len(space.all_deployments) > 1:
         return False
     bundle = context.core.code.bundles.get(space.code_hash) or b""
     return is_example_code(space.name, bundle)
@@ -27,6 +26,6 @@ async def is_unused(context: AdminContext, space: Space) -> bool:
     for shard in context.core.routing.map.shards:
         if shard.shard != SYSTEM_SHARD:
             request = FindPurgedRequest(shard.shard, space.name, shard.end)
-            if (await context.leaders.call(FIND_PURGED, shard.shard, request)).unused is not True:
+            if not (await context.leaders.call(FIND_PURGED, shard.shard, request)).unused:
                 return False
     return True

@@ -19,7 +19,6 @@ from cluster.node.admin.leader_messages import FIND_FAILURES, FindFailuresReques
 from cluster.node.admin.spaces.documents import document_to_change, send_order
 from cluster.node.core.node_core import NodeCore
 from cluster.shard.apply.repeats import FailureOrder
-from cluster.shard.model.entries import RULES
 from cluster.shard.model.failed_commands import FailedCommands
 from cluster.shard.persistence import failing_documents
 from cluster.shard.persistence.cache import DocumentCache
@@ -33,10 +32,6 @@ KEYS_SHOWN_MAX: Final = 5
 
 async def failing_spaces(context: AdminContext, *, sees_names: bool) -> list[Row]:
     """Return the `failing_spaces` of GetStatus."""
-    if not RULES[context.core.metadata.semantics].keeps_failures:
-        spaces = {each.document.space for each in context.handler_failures if each.is_final}
-        return [{"space": space, "keys": [], "kept": False} for space in sorted(spaces)[:SPACES_SHOWN_MAX]]
-
     found: dict[str, list[str]] = {}
     async for replica in in_pieces(list(context.core.replicas.values())):
         if replica.leads and replica.health.may_read:
@@ -51,7 +46,6 @@ async def failing_spaces(context: AdminContext, *, sees_names: bool) -> list[Row
 
 async def list_failures(context: AdminContext, request: Row) -> Row:
     """AdminService.ListFailures. Raises ClusterError."""
-    await _check_kept(context)
     space = request["space"]
     key = request["key"]
     context.core.metadata.space(space)
@@ -145,15 +139,5 @@ async def resolve_failure(context: AdminContext, request: Row, principal: str) -
     position = request["position"]
     if position is None:
         raise InvalidRequest("the request must specify the position of a failed command")
-    await _check_kept(context)
     kind = Kind.DISMISS if request["dismiss"] else Kind.REPEAT
     return await send_order(context, kind, document, principal, FailureOrder((position["epoch"], position["index"])))
-
-
-async def _check_kept(context: AdminContext) -> None:
-    """Raise InvalidRequest if the cluster's log version does not keep failed commands."""
-    if not RULES[context.core.metadata.semantics].keeps_failures:
-        await context.system_document.catch_up()
-    if not RULES[context.core.metadata.semantics].keeps_failures:
-        why = "failed commands are not kept while nodes of an older release may join; run `moot node finish-upgrade`"
-        raise InvalidRequest(why, requires="upgrade")

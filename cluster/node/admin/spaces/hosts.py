@@ -8,11 +8,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import asdict
 
-from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
+from cluster.errors import InvalidSetting, PermissionDenied
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.system import access, hosts
-from cluster.shard.system.hosts import SINCE_SEMANTICS, SPACE_HOSTS_MAX, AssignHosts, hosts_of
+from cluster.shard.system.hosts import SPACE_HOSTS_MAX, AssignHosts, hosts_of
 from cluster.shard.system.program import HOSTS_CHANNEL
 
 SETTING: Final = "hosts"
@@ -35,11 +35,8 @@ def normalize_hosts(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(name.strip().lower() for name in names)
 
 
-def would_change(context: AdminContext, request: AssignHosts, bundle_format: int = 0) -> bool:
-    """Whether a request would change anything. Raises InvalidRequest or PermissionDenied if it would be rejected.
-
-    bundle_format: the format of the code that is deployed first, which may raise the log version.
-    """
+def would_change(context: AdminContext, request: AssignHosts) -> bool:
+    """Whether a request would change anything. Raises InvalidRequest or PermissionDenied if it would be rejected."""
     metadata = context.core.metadata.current
     current = set(hosts_of(request.space, metadata))
     wanted = set(request.hosts)
@@ -50,8 +47,6 @@ def would_change(context: AdminContext, request: AssignHosts, bundle_format: int
     except PermissionDenied:
         why = f"only an operator can change host names, with: moot space settings {request.space} --set {SETTING}=NAME"
         raise PermissionDenied(why, role="operator") from None
-    if max(metadata.semantics, bundle_format) < SINCE_SEMANTICS:
-        raise InvalidRequest("cannot assign a host name while nodes of release 0.3 may join; run: moot node finish-upgrade")
     return hosts.decide(request, metadata, "", 0) is not metadata
 
 

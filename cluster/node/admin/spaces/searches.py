@@ -7,8 +7,6 @@ at which to continue, so the size of a shard does not make a call time out.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
-from itertools import count
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -72,7 +70,7 @@ async def find_held(context: AdminContext, space: Space, fields: list[str], plan
 async def find_pending_as_leader(context: AdminContext, request: FindPendingRequest) -> FindPendingResponse:
     """Serve FindPending. Raises NotLeader, Unavailable or StorageDamaged."""
     cache = _whole_replica(context.core, request).cache
-    scan = HandlerScan(cache, request.space, frozenset(request.handlers), request.after or "")
+    scan = HandlerScan(cache, request.space, frozenset(request.handlers), request.after)
     after = await _advance(context, request, scan)
     return FindPendingResponse(tuple(sorted(scan.found)), after)
 
@@ -80,11 +78,11 @@ async def find_pending_as_leader(context: AdminContext, request: FindPendingRequ
 async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
     """Serve FindHeld. Raises NotLeader, Unavailable, StorageDamaged, or like `ProgramCache.get`."""
     space = context.core.metadata.find_space(request.space)
-    if space is None or space.deployments < (request.deployments or 0):
+    if space is None or space.deployments < request.deployments:
         raise Unavailable(f"this node does not know the latest deployment of {request.space} yet", retry_after_ms=200)
 
     plan = Plan(request.keys, request.prefix, request.percent)
-    scan = FieldValueScan(space, frozenset(request.fields), plan, context.core.programs, request.after or "")
+    scan = FieldValueScan(space, frozenset(request.fields), plan, context.core.programs, request.after)
     after = await _advance(context, request, scan)
     while scan.has_upgrades:
         await context.code.run_long(scan.check_upgrade)
@@ -94,10 +92,7 @@ async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -
 
 async def _advance(context: AdminContext, request: FindPendingRequest | FindHeldRequest, scan: SpaceScan) -> str | UnsetType:
     """Run one call's slices of a scan. Return the key at which to continue, or UNSET if the scan is complete."""
-    slices: Iterable[int] = range(SLICES_PER_CALL)
-    if request.after is UNSET:
-        slices = count()
-    for _ in slices:
+    for _ in range(SLICES_PER_CALL):
         await context.code.run_long(lambda: scan.advance(_whole_replica(context.core, request).cache))
         await asyncio.sleep(0)
         if scan.complete:

@@ -22,6 +22,6 @@ async def test_a_leaving_node_is_shown_with_the_shards_that_it_still_holds_and_l
     node = LoneNode()
     leaving = RegisteredNode(name, MembershipState.DECOMMISSIONING, b"", name, 1, 2, 3)
     node.revise(nodes=(leaving,))
-    request = {"node_id": name, "standing": "NODE_STANDING_DRAINING", "dry_run": False}
+    request = {"node_id": name, "host": "", "standing": "NODE_STANDING_DRAINING", "dry_run": False}
     answer = await change_standing(node.core, [], SimpleNamespace(registered_node=lambda name: leaving), request)
     assert (answer["shards_held"], answer["shards_led"]) == (held, led)

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.stored_formats.rules import CHUNKED_BUNDLES, POLICY_RESOLUTION
+from cluster.documents.stored_formats.rules import POLICY_RESOLUTION
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
@@ -14,6 +14,7 @@ from cluster.shard.storage.engine import Batch, Family
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import OPERATOR, Admin
 from tests.node.core.roles import help_desk
+from tests.stored_bundles import stored
 
 NOTE = """
 from datetime import timedelta
@@ -55,7 +56,7 @@ async def deploy(admin, source, **fields):
 
 
 async def deploy_files(admin, source):
-    """Deploy code without an edition, and return the format that it gets."""
+    """Deploy a source file, and return the format that it gets."""
     answer = await admin.call("DeploySpace", space="note", files=[{"path": "note.py", "content": source.encode()}])
     return bundle.format_of(admin.core.code.bundles.get(answer["space"]["code_hash"]))
 
@@ -78,21 +79,11 @@ async def test_a_dry_run_describes_the_space_and_only_a_real_one_changes_it():
     assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged}
 
 
-async def test_code_that_a_connected_router_cannot_run_is_refused():
-    admin = Admin()
-    admin.router_versions["old"] = 4
-    with pytest.raises(InvalidBundle, match="release: old cannot run code of release"):
-        await deploy(admin, NOTE)
+async def test_source_files_get_the_current_format():
+    assert await deploy_files(Admin(), NOTE) == bundle.FORMAT
 
 
-@pytest.mark.parametrize(("routers", "format"), [({}, 6), ({"old": 5}, 5)])
-async def test_unpinned_code_gets_the_latest_format_that_all_peers_support(routers, format):
-    admin = Admin()
-    admin.router_versions = routers
-    assert await deploy_files(admin, NOTE) == format
-
-
-async def test_code_that_no_edition_accepts_is_refused_with_its_findings():
+async def test_invalid_source_files_are_refused_with_their_findings():
     with pytest.raises(InvalidBundle, match=r"note\.py:1"):
         await deploy_files(Admin(), "import socket\n")
 
@@ -163,7 +154,7 @@ async def test_an_example_that_has_followed_other_code_is_not_replaced():
 async def test_an_exposure_is_listed_for_as_long_as_a_document_may_run_its_code():
     admin = Admin()
     fixed = bundle.from_source(OVERRIDDEN, name="board", entry="board:Board")
-    exposed = replace(fixed, format=POLICY_RESOLUTION - 1)
+    exposed = stored(fixed, POLICY_RESOLUTION - 1, pinned=False)
     exposure = {"space": "board", "what": "allow= of quote ignores the override of is_reader"}
     for code, percent, exposures in [(exposed, 100, [exposure]), (fixed, 50, [exposure]), (fixed, 100, [])]:
         await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent})
@@ -184,13 +175,10 @@ async def test_a_policy_that_is_not_shared_with_the_space_is_reported():
     assert "is shared only with invoices, so it admits nobody in tickets" in warning
 
 
-@pytest.mark.parametrize(
-    ("format", "channels"), [(CHUNKED_BUNDLES - 1, ["deploy"]), (CHUNKED_BUNDLES, ["part", "deploy_parts"])]
-)
-async def test_a_large_bundle_is_logged_in_chunks_unless_the_first_release_must_read_it(format, channels, monkeypatch):
+async def test_a_large_bundle_is_logged_in_chunks(monkeypatch):
     monkeypatch.setattr(deployments, "WHOLE_BYTES_MAX", 1)
     monkeypatch.setattr(deployments, "KNOWN_WAIT_MS", 0)  # simulated time stands still during that wait
     admin = Admin()
-    await admin.call("DeploySpace", space="note", bundle=replace(bundle.from_source(NOTE), format=format).encode())
+    await deploy(admin, NOTE)
     history = await admin.call("ReadHistory", document={"space": SYSTEM_SPACE, "key": SYSTEM_KEY})
-    assert [each["channel"] for each in history["commands"][-len(channels) :]] == channels
+    assert [each["channel"] for each in history["commands"][-2:]] == ["part", "deploy_parts"]

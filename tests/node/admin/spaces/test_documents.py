@@ -9,16 +9,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import CodeMissing, InvalidPatch, InvalidRequest, TooLarge, UnknownDocument
+from cluster.errors import InvalidPatch, InvalidRequest, TooLarge, UnknownDocument
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId, ShardId
 from cluster.node.admin.context import AdminContext, EpochCache
 from cluster.node.admin.spaces import documents
 from cluster.shard.model.entries import decode_row
 from cluster.shard.storage.history import HistoryStore
-from cluster.shard.system.program import REQUIRE_CHANNEL, bundle_hash
+from tests.node.admin.full_requests import full_request
 from tests.node.admin.simulated_service import Admin
-from tests.node.core.tally import BUNDLE
 from tests.node.core.world import SimulatedNode, World
 
 NOTHING = cast(AdminContext, SimpleNamespace())
@@ -37,7 +36,7 @@ def context_of(node: SimulatedNode) -> AdminContext:
 
 
 def request(epoch: int = 0, index: int = 0, limit: int = 0) -> dict[str, Any]:
-    return {"document": DOCUMENT, "epoch": epoch, "from_index": index, "limit": limit, "with_record": False, "archived": False}
+    return full_request("ReadHistory", document=DOCUMENT, epoch=epoch, from_index=index, limit=limit)
 
 
 @pytest.mark.parametrize(("epoch", "index"), [((1 << 64) - 1, 0), (0, (1 << 64) - 1)])
@@ -122,42 +121,14 @@ async def test_history_shows_the_limits_under_which_a_command_ran() -> None:
     assert (command["steps_max"], command["state_bytes_max"]) == (50_000, 0)
 
 
-async def test_a_restore_that_older_nodes_would_misread_waits_until_the_upgrade_is_finished_at_any_node() -> None:
-    admin = Admin(nodes=3)
-    fields = {"document": DOCUMENT, "idempotency_key": bytes(16), "code_hash": bundle_hash(BUNDLE), "state": b"\x90"}
-    for what, options in [
-        ("this", {}),
-        ("this", {"create": True, "dry_run": True}),
-        ("alarms", {"create": True, "with_alarms": True}),
-    ]:
-        with pytest.raises(InvalidRequest, match=f"cannot restore {what} while nodes of an older release may join"):
-            await admin.call("RestoreDocument", **fields, **options)
-
-    admin.miss(REQUIRE_CHANNEL, protocol=8)
-    with pytest.raises(InvalidRequest, match="never deployed"):
-        await admin.call("RestoreDocument", **fields | {"code_hash": bytes(32)}, create=True, dry_run=True)
-
-
-@pytest.mark.parametrize(
-    ("protocol", "history", "is_code_lost", "purges", "keeps_claims"),
-    [
-        (7, False, True, True, False),
-        (7, True, False, False, False),
-        (7, True, True, False, True),
-        (8, True, True, False, False),
-    ],
-)
-async def test_an_erasure_reports_whether_the_key_goes_and_whether_claims_may_stay(
-    protocol: int, history: bool, is_code_lost: bool, purges: bool, keeps_claims: bool
-) -> None:
+@pytest.mark.parametrize("history", [False, True])
+async def test_the_key_goes_unless_only_the_history_is_erased(history: bool) -> None:
     async def ask(operation: Operation, timeout_ms: float) -> Reply:
         return Reply(operation.id)
 
-    programs = Mock(get=Mock(side_effect=CodeMissing("lost") if is_code_lost else None))
-    core = Mock(metadata=Mock(semantics=protocol), programs=programs)
-    context = Mock(core=core, ask=ask, archive_days=None, code=Mock(run_long=lambda work: asyncio.sleep(0, work())))
+    context = Mock(ask=ask, archive_days=None)
     erased = await documents.erase_document(context, {"document": DOCUMENT, "history": history, "reason": ""}, "root@acme")
-    assert ("key_clear_ms" in erased, erased["keeps_claims"]) == (purges, keeps_claims)
+    assert ("key_clear_ms" in erased) is not history
 
 
 async def test_a_document_that_was_never_created_has_no_history() -> None:

@@ -52,8 +52,7 @@ async def test_a_node_that_has_missed_a_deployment_catches_up_before_it_judges_a
     for space, code in [("new", BUNDLE), ("tally", b"tally 2")]:
         admin.miss("deploy", space=space, bundle=base64.b64encode(code).decode())
         document = {"key": "a", "code_hash": bundle_hash(code), "state": b"\x90"}
-        with pytest.raises(InvalidRequest, match="finish-upgrade"):
-            await admin.call("ImportDocuments", space=space, documents=[document])
+        assert len((await admin.call("ImportDocuments", space=space, documents=[document]))["results"]) == 1
 
 
 async def test_a_file_is_exported_only_through_a_document_that_references_it():

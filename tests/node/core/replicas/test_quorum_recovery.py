@@ -233,8 +233,9 @@ def test_a_resumed_recovery_exceeds_the_highest_timeline_that_a_survivor_has_acc
     core = world.nodes[NodeId("n1")].core
     core.replica_set.recovery.bar(names("n2"), timeline=70)
     core.replica_set.recovery.bar(names("n2", "n3"), timeline=50)
+    request = {"lost": ["n2"], "has_plan": True, "line": TIMELINE_MAX}
     with pytest.raises(InvalidRequest, match="timeline number"):
-        run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), {"lost": ["n2"], "line": TIMELINE_MAX}), world.run)
+        run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), request), world.run)
     recover(world, "n2", "n3")
     assert {each.raft.configuration.lineage.timeline for each in core.replicas.values()} == {71}
 

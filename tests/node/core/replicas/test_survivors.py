@@ -1,7 +1,6 @@
 """Tests that a recovery sees everything on a node's disk, and that the node erases no more than the plan specifies."""
 
 import json
-from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -238,21 +237,16 @@ def test_the_survey_reads_the_splits_behind_a_long_or_damaged_log(monkeypatch):
     assert planned(world, *LOST).shards[1].splits == (LoggedSplit(HALF, last + 10, timeline=0),)
 
 
-# -- older releases ------------------------------------------------------------------------------------------------------
+# -- the check on the node -----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_damaged", [False, True])
-def test_an_older_command_fences_nodes_only_if_it_can_assess_every_replica(is_damaged):
+def test_no_node_is_fenced_without_a_plan():
     world, node, _ = bereft()
-    restart(world, node, lambda: is_damaged and rot_vote(node))
     (place,) = places_of({"n1": Bare(node)}, lambda: world.now_ms, lambda: 0)
-    with pytest.raises(InvalidRequest, match="the current CLI") if is_damaged else nullcontext():
+    with pytest.raises(InvalidRequest, match="complete recovery plan"):
         run_command(ask_one(place, "BarNodes", lost=sorted(LOST)), world.run)
-    assert bool(node.core.context.barred) != is_damaged
-
-
-# -- the check on the node -----------------------------------------------------------------------------------------------
+    assert not node.core.context.barred
 
 
 @pytest.mark.slow

@@ -4,15 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final
-
-MISREPORTED: Final = {"0.1.0": "0.1.0 or 0.2.0", "0.3.0.dev0": "0.3.0", "0.4.0.dev0": "0.4.0", "0.5.0.dev0": "0.5.0"}
-"""Releases that shipped with a wrong version number, by the number that their nodes report."""
-
-
-def release_of(version: str) -> str:
-    """Return the release of a node that reports this version."""
-    return MISREPORTED.get(version, version)
 
 
 def mixture(releases: Iterable[str | None]) -> str:
