@@ -40,13 +40,6 @@ DEPLOYMENTS: Final = (
     ("upgrade", "len(self.text)", "max(len(self.text), {})"),
 )
 """Each kind of deployment, with the text that it replaces in the source and a pattern for the replacement."""
-SHORT_NAMES: Final = {
-    "p50_ms": "two_words_of_all_ms",
-    "letter_ms": "letter_of_all_ms",
-    "common_ms": "common_of_all_ms",
-    "first_ms": "restart_search_ms",
-}
-"""The keys under which release 0.6 reported these figures."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +66,7 @@ async def bench_search(folder: Path, say: ProgressCallback, *, sizes: Sequence[i
                 async with live:
                     runs.append({"documents": size, **await _Run(live, baseline, Corpus(size), plan).measure(say)})
 
-    first = runs[0]["moot"] | {short: runs[0]["moot"][name] for short, name in SHORT_NAMES.items()}
+    first = runs[0]["moot"]
     return {"documents": sizes[0], **asdict(plan), **machine(), "sqlite_version": sqlite3.sqlite_version, **first, "runs": runs}
 
 

@@ -357,7 +357,7 @@ async def _abandon_fast_timeline(stage: EpisodeContext) -> None:
 
 
 async def line_numbered_by_counter(stage: EpisodeContext) -> None:
-    """Like `lines_out_of_order`, but the second recovery sends no timeline number, like the CLI of release 0.3."""
+    """Like `lines_out_of_order`, but the second recovery stores no timeline number, as in the data of release 0.3."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await _abandon_fast_timeline(stage)
     with patch.object(sources, "next_timeline", lambda known, wall_ms: 0):
