@@ -62,14 +62,12 @@ class OperatedNode:
 
 
 @asynccontextmanager
-async def operated_node(folder: Path, *, upgraded: bool = True) -> AsyncIterator[OperatedNode]:
-    """Run a cluster of one node at the latest log version, or at that of the previous release if it is not `upgraded`."""
+async def operated_node(folder: Path) -> AsyncIterator[OperatedNode]:
+    """Run a cluster of one node."""
     async with a_cluster(folder, placement="off", shard_count=1) as (node, _):
         address = f"127.0.0.1:{node.config.client_port}"
         async with (
             connect(address, principal="ann@acme", call_timeout_ms=60_000) as member,
             connect(address, principal="eve@rival", call_timeout_ms=60_000) as stranger,
         ):
-            if upgraded:
-                await member.admin("FinishUpgrade")
             yield OperatedNode(folder, address, member, stranger)

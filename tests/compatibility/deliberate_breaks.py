@@ -9,6 +9,7 @@ HEADING: Final = "### Upgrading to 0.9"
 BREAKS: Final = {
     "`moot space check`": r"(cli moot|json moot !) space check\b.* was removed",
     "`moot node drop-indexes`": r"(cli|json) moot node drop-indexes\b.* was removed",
+    "`moot secrets status --node-data`": r"cli moot secrets status lost --node-data=",
     "the key `edition`": r"json moot .* lost \S*\.edition",
     "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed",
     "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed",

@@ -12,7 +12,6 @@ from cluster.ids import SYSTEM_SHARD, DocumentId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.node_metadata import own_store
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.raft.config import RaftConfig
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.shard.storage.engine import Family
@@ -70,7 +69,6 @@ class Site:
         self.world = ArchivingWorld(shards=random.randint(1, 2), seed=seed, core=core, registry=True, **self._options)
         self.world.sync_ms = lambda: self.world.random.choice((0, 0, 0, 3))
         self.client = self.world.bootstrap()
-        self._decide("require", protocol=PROTOCOL_VERSION_MAX)
         self._secure()
 
     def _decide(self, channel, **request):

@@ -44,7 +44,6 @@ from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.readiness import wait_healthy
 from cluster.tools.status.status import overview_data
-from cluster.tools.transfer.calls import insist
 from cluster.v1 import admin_pb2
 
 HEALTHY_TIMEOUT_S: Final = 60.0
@@ -111,7 +110,6 @@ def up(
 
         WebhookSecrets(str(webhook_secrets))  # reports an invalid file before anything has changed
     with reserve_preferred(PORT_BASE) as near:
-        is_new = not (folder / "cluster.json").exists()
         local = _open_or_create(folder, nodes, shards, secure, near)
         if webhook_secrets is not None:
             local.use_webhook_secrets(webhook_secrets)
@@ -125,7 +123,7 @@ def up(
         note(f"starting {', '.join(started)} ..." if started else "all nodes are already running")
         if detach:
             try:
-                deployed = run(_ready(local, timeout, is_new=is_new))
+                deployed = run(_ready(local, timeout))
             except AddressTaken:
                 for name in started:  # they would take the other cluster's nodes for their peers
                     local.stop(local.find(name))
@@ -137,7 +135,7 @@ def up(
                 say("workers  do not run with --detach", hint="moot worker . --reload")
             return
         try:
-            deployed = run(_ready(local, timeout, is_new=is_new))
+            deployed = run(_ready(local, timeout))
             page = LocalDashboard(local) if dashboard and not wants_json() else None
             _tell_ready(local, started, deployed, page.url if page else "")
             run(_show(local, page))
@@ -193,7 +191,7 @@ def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
     local.check_listeners(*nodes)
 
 
-async def _ready(local: LocalCluster, timeout_s: float, *, is_new: bool = False) -> list[str]:
+async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
     access = access_to_local(local)
     with _on_own_ports(local, *local.servers):
         await wait_healthy(access.routes, timeout_s, dead=lambda: describe_exit(local))
@@ -201,8 +199,6 @@ async def _ready(local: LocalCluster, timeout_s: float, *, is_new: bool = False)
             await wait_for_router(local, router, timeout_s)
     async with open_client(access) as client:
         await _write_context(local, client)
-        if is_new:  # all its nodes run this release, so it has no reason to admit older ones
-            await insist(client.admin, "FinishUpgrade")
         return await deploy_examples(client)
 
 

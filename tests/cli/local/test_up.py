@@ -16,8 +16,8 @@ from tests.cli.terminal import called
 
 @pytest.fixture
 def machine(monkeypatch):
-    """running: the nodes that were started and not stopped. calls: the admin methods that the cluster has received."""
-    machine = SimpleNamespace(running=set(), calls=[], wait=AsyncMock(), listeners=Mock())
+    """running: the nodes that were started and not stopped."""
+    machine = SimpleNamespace(running=set(), wait=AsyncMock(), listeners=Mock())
 
     def start(local, node, flags):
         is_new = node.node_id not in machine.running
@@ -30,7 +30,6 @@ def machine(monkeypatch):
         return was_running
 
     async def admin(method, **fields):
-        machine.calls.append(method)
         return SimpleNamespace(authority="", token="issued")
 
     for name, fake in {"start": start, "stop": stop, "kill": stop, "check_listeners": machine.listeners}.items():
@@ -48,15 +47,13 @@ def up(folder, *options):
     return called("up", "--detach", "--nodes", "1", *options, cwd=folder)
 
 
-def test_only_a_new_cluster_is_closed_to_older_releases(machine, tmp_path):
+def test_a_second_start_finds_the_nodes_running(machine, tmp_path):
     shown = up(tmp_path)
     (node,) = LocalCluster.open(tmp_path / ".moot").nodes
     assert rows_in(shown.out)[:2] == ["node | gateway | pid | log", f"n1 | {node.address} | 0 | .moot/node-1/node.log"]
-    assert machine.calls == ["FinishUpgrade"]
 
     again = up(tmp_path, "--json").json
     assert (again["started"], again["deployed"], again["healthy"]) == ([], ["text"], True)
-    assert machine.calls == ["FinishUpgrade"]
 
 
 def test_applications_of_a_secure_cluster_get_a_token(machine, tmp_path):
@@ -69,7 +66,6 @@ def test_a_node_that_has_lost_its_port_is_stopped_however_the_wait_ends(machine,
     machine.wait.side_effect = None if is_healthy else CommandFailed("not healthy", code=Exit.NO)
     machine.listeners.side_effect = AddressTaken("taken") if is_taken else None
     assert (up(tmp_path).code, machine.running) == ((Exit.UNREACHABLE, set()) if is_taken else (Exit.NO, {"n1"}))
-    assert machine.calls == []
 
 
 def test_kill_reports_whether_the_node_was_running(machine, tmp_path):

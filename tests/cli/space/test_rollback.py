@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from cluster.foundation.command_errors import Exit
 from tests.cli.operated_node import operated_node
 
 pytestmark = pytest.mark.slow
@@ -67,42 +66,6 @@ class Space:
     async def restored(self):
         assert (await self.node.json(f"space restore-fields {self.name}"))["left_out"] == {}
         return await self.values()
-
-
-async def check_announcement(space):
-    await space.deploy("a")
-    await space.deploy("b<a")
-    await space.fill("2")
-    refused = await space.node.moot(f"space rollback {space.name} --keep-fields")
-    assert refused.code == Exit.REFUSED
-    done = await space.node.moot(f"space rollback {space.name}")
-    assert done.code == Exit.DONE
-    announced = done.out[: done.out.index(" again ")]
-    assert "lose b, Item.b" in announced
-    assert "values of a, Item.a" in announced
-    assert "moot node finish-upgrade" in announced
-    assert await space.values() == {"a": ""}
-    assert await space.restored() == {"a": "2b"}
-
-
-async def check_missed_renames(space, versions, expected):
-    await space.deploy(versions[0])
-    await space.fill("1")
-    for fields in versions[1:]:
-        await space.deploy(fields)
-    await space.fill("2")
-    for _ in versions[1:]:
-        await space.roll_back()
-    assert await space.restored() == expected
-    assert (await space.node.json(f"space restore-fields {space.name}"))["documents"] == 0
-
-
-async def test_before_log_version_8_a_rollback_announces_what_restore_fields_recovers(tmp_path):
-    async with operated_node(tmp_path, upgraded=False) as node:
-        await check_announcement(Space(node, "announced"))
-        await check_missed_renames(Space(node, "twice"), ["a", "b<a", "c<b"], {"a": "2c"})
-        await check_missed_renames(Space(node, "swapped"), ["a b", "a<b b<a"], {"a": "2b", "b": "2a"})
-        await check_missed_renames(Space(node, "reused"), ["a b", "b<a"], {"a": "2b", "b": "1b"})
 
 
 async def check_dropped_fields_return(space):

@@ -91,7 +91,6 @@ async def test_pages_list_every_failure_once_in_the_order_of_the_hash_ranges():
 
 async def test_the_failures_of_a_document_include_the_count_of_those_that_were_not_kept():
     admin = Admin()
-    await admin.call("FinishUpgrade")
     admin.client.create("a")
     admin.core.replicas[1].cache.get("tally", "a").failed = replace(FAILED, dropped=Dropped((1, 9), 8, 4))
     kept = {"key": "a", "position": {"epoch": 1, "index": 2}, "time_ms": 3, "dropped": 0}
@@ -103,7 +102,6 @@ async def test_the_failures_of_a_document_include_the_count_of_those_that_were_n
 
 async def test_a_request_for_failures_that_names_nothing_valid_is_refused():
     admin = Admin()
-    await admin.call("FinishUpgrade")
     for error, space, key in [
         (UnknownSpace, "other", ""),
         (InvalidName, "tally", "a" * 9_999),

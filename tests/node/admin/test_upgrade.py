@@ -11,14 +11,14 @@ from cluster import __version__
 from cluster.errors import InvalidRequest
 from cluster.node.admin.node_calls import NodeAnswer
 from cluster.node.admin.upgrade import finish_upgrade
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
-from tests.node.core.world import tallies
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
+from tests.node.core.world import World
 
 
 @pytest.fixture
 def context():
     """The context of n1 in an upgraded cluster. `remote` has the routers' releases for each other node that responds."""
-    _, client = tallies(nodes=1, shards=1)
+    client = World(nodes=1, shards=1).start(protocol=PROTOCOL_VERSION_MIN)
     versions, routers = {"n2": PROTOCOL_VERSION_MAX}, {"r1+0a": PROTOCOL_VERSION_MAX}
     remote = {"n2": {"r2": __version__}}
 

@@ -114,7 +114,6 @@ async def test_history_shows_the_latest_epoch_by_default_and_marks_the_command_t
 
 async def test_history_shows_the_limits_under_which_a_command_ran() -> None:
     admin = Admin()
-    await admin.call("FinishUpgrade")
     await admin.call("ConfigureSpace", space="tally", settings={"steps_max": "50000"})
     admin.client.create("a")
     (command,) = (await admin.call("ReadHistory", document=DOCUMENT))["commands"]
