@@ -596,6 +596,25 @@ def test_work_on_a_large_value_exhausts_a_small_budget(rule, prepare, work):
     assert busy.steps - idle.steps >= 200
 
 
+@pytest.mark.parametrize(
+    ("rule", "call"),
+    [
+        (rules.SCOPED_INDEXES, "measure.index(scope='team', allow=probe)"),
+        (rules.STALE_LINKS, "link(probe, key=probe, stale_ok=False)"),
+        (rules.STALE_LINKS, "links(probe, keys=probe, stale_ok=True)"),
+        (rules.RANKED_INDEXES, "measure.index(ranked=False)"),
+        (rules.SCOPED_MEASURES, "measure.count(scope='team', allow=probe)"),
+        (rules.SHARED_POLICIES, "read.policy(shared_with='teams')"),
+        (rules.SHARED_POLICIES, "read.policy_of(probe, key='team')"),
+    ],
+)
+def test_code_can_observe_that_its_format_lacks_an_option(rule, call):
+    top = "from cluster import link, links, measure\n"
+    top += f"def probe():\n    try:\n        {call}\n    except TypeError:\n        return 'missing'\n    return 'present'\n"
+    code = handler("return FOUND", top=f"{top}FOUND = probe()")
+    assert [created(code, format).answer("go") for format in (rule - 1, rule)] == ["missing", "present"]
+
+
 def test_a_decorator_explains_that_it_needs_a_function():
     (problem,) = problems(source("n = read.view(5)"), rules.DECLARATION_CHECKS)
     assert problem.startswith("load: TypeError: @read.view can only decorate a function, ")

@@ -30,6 +30,7 @@ SYSTEM_DOCUMENT = (
 
 HANDLER_RUNTIME = (
     *(f"documents/{package}/**/*.py" for package in ("state", "sandbox", "handlers", "http", "portable", "local_time")),
+    "documents/stored_formats/*.py",
     "documents/declaration/routes.py",
     "documents/execution/get_requests.py",
 )
@@ -41,7 +42,7 @@ an invalid patch from a WebAssembly guest fails the command, whose answer then h
 
 PARTS_OF_REFUSALS = {
     "documents/http/multipart.py": "",
-    "documents/http/multipart_format3.py": "",
+    "documents/stored_formats/multipart_format3.py": "",
     "documents/http/requests.py": "_misfit",
 }
 """Code that builds parts of a `BadRequest` message: a function, or the whole module."""

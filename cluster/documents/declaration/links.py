@@ -28,7 +28,7 @@ from cluster.documents.handlers.messages import target_of
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.state import StateType
 from cluster.documents.state.blob_store import holds_blobs
-from cluster.documents.stored_formats.rules import STALE_LINKS
+from cluster.documents.stored_formats.allowed_modules import require_option
 from cluster.errors import InvalidName
 from cluster.ids import Position, Principal, check_space
 
@@ -70,9 +70,9 @@ def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | N
     key, as a string or Principal. If it returns None or "", no document is linked.
 
     With `stale_ok=True`, handlers read the last value instead of failing while the source is unreachable, and gates and
-    policies cannot read the link. The option needs edition 0.7.
+    policies cannot read the link.
     """
-    return Link(export, key, many=False, stale_ok=is_stale_ok(stale_ok))  # type: ignore[return-value]  # see `read_links`
+    return Link(export, key, many=False, stale_ok=_is_stale_ok(stale_ok))  # type: ignore[return-value]  # see `read_links`
 
 
 def links(
@@ -81,15 +81,14 @@ def links(
     """Declares links to the same export of up to 256 documents: `cards = links(Profile.card, keys=lambda self: self.members)`.
     Reading the attribute returns a dictionary with a Maybe for each key. For `stale_ok`, see `link`.
     """
-    return Link(export, keys, many=True, stale_ok=is_stale_ok(stale_ok))  # type: ignore[return-value]
+    return Link(export, keys, many=True, stale_ok=_is_stale_ok(stale_ok))  # type: ignore[return-value]
 
 
-def is_stale_ok(given: object, semantics: int | None = None) -> bool:
-    """Validate the option `stale_ok`, by default for the running code. Raises TypeError."""
+def _is_stale_ok(given: object) -> bool:
+    """Validate the option `stale_ok`. Raises TypeError."""
     if given is UNSET:
         return False
-    if (semantics or METER.semantics) < STALE_LINKS:  # nodes of earlier releases reject even False
-        raise TypeError("a link's option `stale_ok` (`staleOk` in TypeScript) needs a pin to edition 0.7 or later")
+    require_option("link(stale_ok=)", METER.semantics)
     if not isinstance(given, bool):
         raise TypeError("`stale_ok` must be True or False")
     return given

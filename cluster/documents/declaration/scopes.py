@@ -45,7 +45,7 @@ def resolve_scope(allow: Callable[..., bool], written: str, cls: type[Document],
     written: the source text of the argument, if it is an attribute such as `Team.is_owner`.
     source: the class through which the aggregate names its export. It is `cls` or a base.
     """
-    # Nodes of release 0.7 must be able to load whatever passes here, so these checks concern the defining class.
+    # Stored code must keep loading, so only the defining class can cause an error.
     definer = class_of(allow) or cls
     _, problem = space_defining(allow, cls)
     if problem or allow.__name__ not in viewer_policies(definer):

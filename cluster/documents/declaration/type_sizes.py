@@ -18,7 +18,7 @@ from cluster.documents.stored_formats.rules import TYPE_SIZE_LIMIT
 EXPANDED_TYPES_MAX: Final = 2**18
 """Per bundle. Loading that many takes seconds."""
 EARLIER_TYPES_MAX: Final = 2**22
-"""The limit before edition 0.8. Earlier releases had none, but loading more would block a node for about a minute."""
+"""The limit before `TYPE_SIZE_LIMIT`. Loading more would block a node for about a minute."""
 _VALUES_PER_PART: Final = 64
 """The values of a `Literal` are never expanded, but each use hashes and lists them."""
 _NAME: Final = re.compile(r"[^\W\d]\w*")

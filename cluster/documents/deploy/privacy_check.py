@@ -3,7 +3,7 @@
 The check fails closed. Instead of listing the invalid places for a marker, it requires every marker that a bundle creates to be
 the value of a document or record field (see state/census.py).
 
-A marker that fails to hide data is rejected in every edition. The other findings come from heuristics, and reject only strict
+A marker that fails to hide data is rejected in every format. The other findings come from heuristics, and reject only strict
 code (`Stamp.is_strict`). Code of formats 1 to 3 must still load and replay, so its records apply the intended visibility only
 in views (`RecordType.narrowed`), and `moot status` reports the findings.
 """

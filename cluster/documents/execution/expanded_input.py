@@ -21,21 +21,13 @@ from cluster.documents.handlers.outbox import OVERSIZED, decode_delivery
 from cluster.documents.http.requests import BadRequest
 from cluster.documents.runtime import HTTP_CHANNEL, Limits, Program
 from cluster.documents.state import StateType, expansion
-from cluster.documents.state.expansion import (
-    BYTES_MAX,
-    EARLIER_ANSWER_MAX,
-    EARLIER_STATE_MAX,
-    SLIGHT,
-    UNMETERED_MAX,
-    Expansion,
-    Typed,
-)
+from cluster.documents.state.expansion import BYTES_MAX, SLIGHT, UNMETERED_MAX, Expansion, Typed
 from cluster.documents.state.json_coercion import item_type
 from cluster.documents.state.patches.patch import steps_of
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.table import TableType
-from cluster.documents.stored_formats.rules import PARSING_STEPS, UNMETERED_DEFAULTS_LIMIT
+from cluster.documents.stored_formats.rules import PARSING_STEPS
 from cluster.errors import RejectedError, TooLarge, UnknownChannel
 from cluster.foundation.decoding import UNDECODABLE
 
@@ -65,12 +57,7 @@ def check_message(program: Program, channel: str, payload: bytes, limits: Limits
     """
     if not isinstance(program, DocumentProgram):
         return
-    if channel != HTTP_CHANNEL:
-        limit = _message_limit(program, limits)
-    elif program.semantics >= UNMETERED_DEFAULTS_LIMIT:
-        limit = UNMETERED_MAX
-    else:  # only the handler builds the body, if it reads it at all, and the guard against runaways covers that
-        return
+    limit = UNMETERED_MAX if channel == HTTP_CHANNEL else _message_limit(program, limits)
     for values in _readings(program, channel, payload, limit):
         expansion.check("the request", values, limit)
 
@@ -78,7 +65,7 @@ def check_message(program: Program, channel: str, payload: bytes, limits: Limits
 def check_answer(program: Program, kind: StateType, value: Any) -> None:
     """Raise TooLarge if defaults add too much to the decoded value of an answer."""
     if isinstance(program, DocumentProgram):
-        expansion.check("the answer", [(kind, value)], _unmetered_limit(program, EARLIER_ANSWER_MAX))
+        expansion.check("the answer", [(kind, value)], UNMETERED_MAX)
 
 
 def is_costly(program: Program, channel: str, payload: bytes) -> bool:
@@ -108,17 +95,16 @@ def check_repair(program: Program, payload: bytes) -> None:
     """Raise TooLarge if defaults add too much to the values of a validated patch."""
     if isinstance(program, DocumentProgram):
         values = [(_type_at(program, each["path"]), each.get("value")) for each in order_of(payload).patch]
-        expansion.check("the patch", values, _unmetered_limit(program, EARLIER_STATE_MAX))
+        expansion.check("the patch", values, UNMETERED_MAX)
 
 
 def check_state(program: Program, state: bytes) -> None:
     """Raise TooLarge if defaults add too much to an encoded state. Only an edited state omits any field."""
     if isinstance(program, DocumentProgram):
         types = {name: spec.type for name, spec in program.declaration.fields.items()}
-        limit = _unmetered_limit(program, EARLIER_STATE_MAX)
-        if len(state) >= expansion.safe_bytes(types.values(), limit, empty_bytes=1):
+        if len(state) >= expansion.safe_bytes(types.values(), UNMETERED_MAX, empty_bytes=1):
             with suppress(*UNDECODABLE):
-                expansion.check("the state", _members(types, msgspec.msgpack.decode(state)), limit)
+                expansion.check("the state", _members(types, msgspec.msgpack.decode(state)), UNMETERED_MAX)
 
 
 def _parameters(program: DocumentProgram, channel: str) -> dict[str, StateType]:
@@ -138,10 +124,6 @@ def _message_limit(program: DocumentProgram, limits: Limits | None) -> Expansion
     if limits is not None:
         settings = limits.over(settings)
     return expansion.limit_for(settings.steps_max)
-
-
-def _unmetered_limit(program: DocumentProgram, earlier: Expansion) -> Expansion:
-    return UNMETERED_MAX if program.semantics >= UNMETERED_DEFAULTS_LIMIT else earlier
 
 
 def _kinds(program: DocumentProgram, channel: str) -> Iterable[StateType]:

@@ -2,7 +2,6 @@
 
 requests.py           Request and Response, and their JSON encoding for transport and the log
 multipart.py          a parser for HTML forms with files
-multipart_format3.py  its predecessor, for code deployed by release 0.3
 webhooks.py           the sender of verified webhooks, and the deduplication of their deliveries
 conditions.py         conditional requests (If-None-Match)
 static_files.py       the files of a bundle that are served unchanged

@@ -19,10 +19,10 @@ from cluster.documents.state.values.blob import BLOB_BYTES_MAX, Blob
 from cluster.documents.state.values.media_types import DEFAULT_MEDIA_TYPE, MEDIA_TYPE_CHARACTERS_MAX, is_storable
 
 PARTS_MAX: Final = 1000
-BOUNDARY_BYTES_MAX: Final = 72
+_BOUNDARY_BYTES_MAX: Final = 72
 """Includes the two leading hyphens."""
-NEWLINE: Final = b"\r\n"
-NAME_ESCAPES: Final = (("%22", '"'), ("%0D", "\r"), ("%0A", "\n"))
+_NEWLINE: Final = b"\r\n"
+_NAME_ESCAPES: Final = (("%22", '"'), ("%0D", "\r"), ("%0A", "\n"))
 """The escapes that browsers use for these characters in names."""
 
 _CODECS: Final = {
@@ -90,14 +90,14 @@ def sent_file(path: str, content: bytes, media_type: str) -> SentFile:
 
 def _split(body: bytes) -> list[bytes]:
     """Return the bytes between the boundary lines, ignoring the preamble and the epilogue."""
-    body = NEWLINE + body
+    body = _NEWLINE + body
     lines = _DASHED_LINE.finditer(body)
     opening = next(lines, None)
     boundary = opening[1].rstrip() if opening else b""
 
     if boundary.endswith(b"--") and body.strip() == boundary:
         return []  # browsers send only the closing line for a form without fields
-    if opening is None or len(boundary) > BOUNDARY_BYTES_MAX:
+    if opening is None or len(boundary) > _BOUNDARY_BYTES_MAX:
         raise ValueError("a form with files begins with its boundary")
     if body.startswith(b"\n", opening.end()):
         raise ValueError("the lines of a multipart form must end with CRLF")
@@ -118,8 +118,8 @@ def _split(body: bytes) -> list[bytes]:
 
 
 def _part(raw: bytes) -> _Part:
-    head, found, content = raw.partition(NEWLINE + NEWLINE)
-    if not found and not head.endswith(NEWLINE):
+    head, found, content = raw.partition(_NEWLINE + _NEWLINE)
+    if not found and not head.endswith(_NEWLINE):
         raise ValueError("a part of the form has no blank line after its headers")
     lines = [line.partition(":") for line in _FOLD.sub(b"", head).decode("latin-1").split("\r\n")]
     headers = {name.strip(WHITESPACE).lower(): value.strip(WHITESPACE) for name, _, value in lines}
@@ -176,7 +176,7 @@ def _name(disposition: dict[str, str], key: str, codec: str) -> str | None:
             return _text(_from_base64(word[1]), "utf-8")
 
     name = _text(raw, codec)
-    for escape, character in NAME_ESCAPES:
+    for escape, character in _NAME_ESCAPES:
         name = name.replace(escape, character)
     return name
 

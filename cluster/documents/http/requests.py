@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar, get_origin, overload
 
 from cluster.documents import canonical_json
 from cluster.documents.api.newer_values import without_unknown
-from cluster.documents.http import multipart, multipart_format3
+from cluster.documents.http import multipart
 from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.exception_messages import AUTHORED
@@ -27,15 +27,15 @@ from cluster.documents.state import Blob, Refused, StateType, json_coercion, sta
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.dicts import DictType
+from cluster.documents.stored_formats import multipart_format3
+from cluster.documents.stored_formats.json_bodies import strict_value
 from cluster.documents.stored_formats.rules import (
     FULL_MULTIPART,
     HTTP_HEADERS,
     JSON_COERCION,
-    LARGE_JSON_FLOATS,
     MULTIPART_FORMS,
     NESTED_JSON,
     NESTED_MULTIPART,
-    TRAILING_JSON_MEMBERS,
 )
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
@@ -190,7 +190,7 @@ class Request:
         charge(len(self.body))
         try:
             if METER.semantics < FULL_MULTIPART:
-                return multipart_format3.parts_of(self.body)
+                return multipart_format3.parts_of(self.body, multipart.sent_file)
             return multipart.parts_of(self.body, nested=METER.semantics >= NESTED_MULTIPART)
         except ValueError as error:
             raise BadRequest(str(error)) from None
@@ -214,10 +214,12 @@ class Request:
 
         charge(1 + len(self.body) // 4)
         try:
-            if METER.semantics >= JSON_COERCION:
-                value = self._json_value(exact=plain)
+            if METER.semantics < JSON_COERCION:
+                value = strict_value(
+                    self.body, canonical_json.parse, METER.semantics, depth_max=JSON_DEPTH_MAX, typed=not plain
+                )
             else:
-                value = _json_before_format_5(self.body, typed=not plain)
+                value = self._json_value(exact=plain)
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
@@ -245,17 +247,6 @@ class Request:
             charge_since(JSON_COERCION, len(text))
             text = fields_of(text)["payload"].encode()
         return canonical_json.parse_value(text, depth_max=JSON_DEPTH_MAX - 1, exact=exact)  # as deep as a parameter
-
-
-def _json_before_format_5(body: bytes, *, typed: bool) -> Any:
-    """Decode a body as strictly as the log's own JSON, for the replay of older code. Raises InvalidPayload or TooLarge."""
-    large_floats = typed and METER.semantics >= LARGE_JSON_FLOATS
-    given = canonical_json.parse(
-        b'{"value":%b}' % body, bytes_max=len(body) + 16, depth_max=JSON_DEPTH_MAX, large_floats=large_floats
-    )
-    if len(given) > 1 and METER.semantics >= TRAILING_JSON_MEMBERS:  # older formats treat this body as null
-        raise InvalidPayload("the body has a member after its value")
-    return given["value"] if given.keys() == {"value"} else None
 
 
 def _convert_json(kind: StateType, value: Any) -> Any:

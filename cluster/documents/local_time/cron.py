@@ -79,7 +79,7 @@ _MACROS: Final = {
 def standard_form(expression: str) -> str:
     """Expand a macro, and replace a step of 60 minutes or 24 hours with the one value that it selects.
 
-    Alarms store this form, which code of every edition can continue after a rollback. `Cron` validates the result.
+    Alarms store this form, which code of every format can continue after a rollback. `Cron` validates the result.
     """
     if type(expression) is not str or len(expression) > EXPRESSION_LENGTH_MAX or not expression.isascii():
         return expression

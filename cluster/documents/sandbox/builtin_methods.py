@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
-from types import FunctionType, GenericAlias, MethodDescriptorType, MethodType, ModuleType
+from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
 from cluster.documents.api.document import Document
@@ -53,13 +53,13 @@ from cluster.documents.sandbox.costs import (
     is_small,
 )
 from cluster.documents.sandbox.exception_messages import arguments_of
-from cluster.documents.sandbox.format_1 import named_as_in_format_1
 from cluster.documents.sandbox.iteration import charge_copy, list_of
 from cluster.documents.sandbox.operators import bounded, contains
 from cluster.documents.sandbox.rewrite.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4, MUTATORS
 from cluster.documents.state import Dict, OrderedSet, Record, Table, Text
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.node import Node
+from cluster.documents.stored_formats import date_replace, format_1
 from cluster.documents.stored_formats.rules import (
     FULL_METERING,
     PORTABILITY,
@@ -256,14 +256,6 @@ def _inherits_guard(kind: type, name: str) -> bool:
     return METER.semantics >= FULL_METERING and name in _GUARDS.get(owner, ())
 
 
-def guarded_method_of_format_1(value: Any, name: str) -> Any:
-    """Like `guarded_method`, with the parameter names of bundle format 1."""
-    found = guarded_method(value, name)
-    if found.__class__ is MethodType and found.__func__ in _GUARDS_OF_FORMAT_1:
-        return MethodType(_GUARDS_OF_FORMAT_1[found.__func__], value)
-    return _GUARDS_OF_FORMAT_1.get(found, found) if found.__class__ is FunctionType else found
-
-
 _HASHING_METHODS: Final = frozenset({"get", "setdefault", "pop", "add", "discard", "remove", "index", "count"})
 _QUERIES: Final = frozenset({"where", "find", "count", "order_by"})
 _LOOKUP_METHODS: Final = _HASHING_METHODS | _QUERIES
@@ -297,7 +289,7 @@ def _of_moment(value: Any, name: str) -> Any:
 def _of_type(kind: type, name: str) -> Any:
     """Return an unbound method such as `str.join`."""
     if kind is date and name == "replace":
-        return _replace_in_date if METER.semantics >= PORTABILITY else _REPLACE_IN_DATE_UNTIL_3
+        return _replace_in_date if METER.semantics >= PORTABILITY else date_replace.UNBOUND_REPLACE
     if name in _CLASS_METHODS.get(kind, ()):
         return _CLASS_METHODS[kind][name]
     for base in kind.__mro__:
@@ -312,23 +304,6 @@ def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
     if not isinstance(value, date):
         raise TypeError("date.replace() must be called on a date")
     return value.replace(*parts, **named)
-
-
-class _ReplaceInDateUntil3:
-    """The unbound `date.replace` of bundle formats 1 to 3. Its errors, name and type are Python's own, as replay requires."""
-
-    __slots__ = ()
-    __name__ = "replace"
-    __class__ = MethodDescriptorType  # type: ignore[assignment]
-
-    def __call__(self, /, *given: Any, **named: Any) -> Any:
-        if given and isinstance(given[0], datetime):
-            return _replace_in_date(*given, **named)
-        return date.replace(*given, **named)
-
-
-_ReplaceInDateUntil3.__name__ = "method_descriptor"
-_REPLACE_IN_DATE_UNTIL_3: Final = _ReplaceInDateUntil3()
 
 
 def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEMS_PER_STEP) -> _Guard:
@@ -411,24 +386,15 @@ def _expandtabs(value: Any, /, tabsize: int = 8) -> Any:
 
 
 def _encode(value: str, /, encoding: str = "utf-8", errors: str = "strict") -> bytes:
-    if METER.semantics >= TEXT_ENCODINGS:
-        return text_encodings.encode(value, encoding, errors)
-    charge_items(len(value))
-    _check_encoding(encoding, errors)
-    return value.encode(encoding)
+    if METER.semantics < TEXT_ENCODINGS:
+        return format_1.transcode(value, "encode", encoding, errors, charge_items)  # type: ignore[no-any-return]
+    return text_encodings.encode(value, encoding, errors)
 
 
 def _decode(value: bytes, /, encoding: str = "utf-8", errors: str = "strict") -> str:
-    if METER.semantics >= TEXT_ENCODINGS:
-        return text_encodings.decode(value, encoding, errors)
-    charge_items(len(value))
-    _check_encoding(encoding, errors)
-    return value.decode(encoding)
-
-
-def _check_encoding(encoding: str, errors: str) -> None:
-    if encoding.lower() not in ("utf-8", "utf8", "ascii") or errors != "strict":
-        raise ValueError("code deployed by release 0.1 can use only utf-8 and ascii, with errors='strict'")
+    if METER.semantics < TEXT_ENCODINGS:
+        return format_1.transcode(value, "decode", encoding, errors, charge_items)  # type: ignore[no-any-return]
+    return text_encodings.decode(value, encoding, errors)
 
 
 _RECLASSIFIED: Final = {
@@ -678,8 +644,8 @@ _CLASS_METHODS: Final[dict[type, dict[str, _Guard]]] = {
     bytes: {"fromhex": _fromhex, "maketrans": _maketrans(bytes.maketrans)},
     str: {"maketrans": _maketrans(str.maketrans)},
 }
-_GUARDS_OF_FORMAT_1: Final[dict[Any, _Guard]] = {}
-for _methods in (*_GUARDS.values(), *_CLASS_METHODS.values()):
+METHOD_TABLES: Final = (*_GUARDS.values(), *_CLASS_METHODS.values())
+"""The guards of each built-in type, by method name."""
+for _methods in METHOD_TABLES:
     for _method_name, _guard in _methods.items():
         _guard.__name__ = _guard.__qualname__ = _method_name  # authors can read it: `str.upper.__name__`
-        _GUARDS_OF_FORMAT_1[_guard] = named_as_in_format_1(f".{_method_name}", _guard)

@@ -43,10 +43,11 @@ from cluster.documents.sandbox.iteration import (
     unpacked_mapping,
 )
 from cluster.documents.sandbox.ordered_sets import PlainSet
-from cluster.documents.sandbox.rounded_math import power, power_of_format_1
+from cluster.documents.sandbox.rounded_math import power
 from cluster.documents.state import Blob, Dict, Record
 from cluster.documents.state.iterables import is_among, metered
 from cluster.documents.state.large_values import charge_key
+from cluster.documents.stored_formats import format_1
 from cluster.documents.stored_formats.rules import (
     EMPTY_DATACLASS_IDENTITY,
     ENUM_VALUES,
@@ -309,7 +310,7 @@ def imul(left: Any, right: Any, /) -> Any:
 def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     """base ** exp, optionally modulo `mod`."""
     if METER.semantics < POWERS and (isinstance(base, float) or isinstance(exp, float)):
-        return power_of_format_1(base, exp)
+        return format_1.power(base, exp, charge)
 
     if isinstance(base, int) and isinstance(exp, int):
         if mod is not None:
@@ -318,7 +319,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
                 charge_since(LIBRARY_STEPS, 2 * FUNCTION_STEPS)
             return pow(base, exp, mod)
         if exp < 0:
-            return power(base, exp) if METER.semantics >= POWERS else power_of_format_1(float(base), exp)
+            return power(base, exp) if METER.semantics >= POWERS else format_1.power(float(base), exp, charge)
         size = base.bit_length()
         if size > 1 and (size - 1) * exp > NUMBER_BITS_MAX:
             raise OverflowError(f"integers in a document are limited to {NUMBER_BITS_MAX} bits")

@@ -104,24 +104,6 @@ def _truncate(number: int, scale: int) -> tuple[int, int]:
     return number >> cut, scale + cut
 
 
-def power_of_format_1(base: Any, exponent: Any) -> float:
-    """base ** exponent in bundle format 1, which supports only integer exponents and 0.5."""
-    if exponent == 0.5 and base >= 0:
-        return math.sqrt(base)
-    if exponent != int(exponent) or abs(exponent) > 2048:
-        raise ValueError("the exponent of a float must be 0.5, or an integer from -2048 to 2048")
-    charge(8)
-    result = 1.0
-    square = float(base)
-    left = abs(int(exponent))
-    while left:
-        if left & 1:
-            result *= square
-        square *= square
-        left >>= 1
-    return 1.0 / result if exponent < 0 else result
-
-
 # Functions of the `math` module
 
 

@@ -688,10 +688,8 @@ OPERATOR: Final[dict[str, object]] = {
     "itemgetter": itemgetter,
     "methodcaller": methodcaller,
     **{name: _comparing(getattr(operator, name)) for name in ("eq", "ge", "gt", "le", "lt", "ne")},
-    **{
-        name: getattr(operator, name)
-        for name in ("abs", "floordiv", "invert", "neg", "not_", "pos", "rshift", "truediv", "truth")
-    },
+    **{name: getattr(operator, name) for name in ("abs", "floordiv", "invert", "neg", "pos", "rshift", "truediv")},
+    **{name: _testing(getattr(operator, name)) for name in ("not_", "truth")},
     "add": add,
     "and_": and_,
     "contains": lambda container, item, /: contains(item, container),
@@ -707,8 +705,6 @@ OPERATOR: Final[dict[str, object]] = {
     "xor": xor,
     **{name: OPERATORS[name] for name in ("iadd", "iand", "imul", "ior", "isub", "ixor")},
 }
-PORTABLE_OPERATOR: Final[dict[str, object]] = {name: _testing(getattr(operator, name)) for name in ("not_", "truth")}
-"""The overrides of `OPERATOR` for bundle formats from `PORTABLE_SINCE` on."""
 ITERTOOLS: Final[dict[str, object]] = {
     "accumulate": accumulate,
     "chain": Chain,

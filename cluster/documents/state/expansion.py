@@ -42,10 +42,6 @@ BYTES_MAX: Final = 64 * 1024 * 1024
 """Nodes exchange no larger message."""
 UNMETERED_MAX: Final = Expansion(Settings().steps_max * (1 + ALLOWANCE_PER_STEP), BYTES_MAX)
 """The limit where defaults cost no steps. It is that of a message under the default budget."""
-EARLIER_STATE_MAX: Final = Expansion(steps=2**24, size=4 * BYTES_MAX)
-"""The limit for a state or a repair before edition 0.8. Building more blocks a node for many seconds."""
-EARLIER_ANSWER_MAX: Final = Expansion(EARLIER_STATE_MAX.steps, sys.maxsize)
-"""The limit for an answer before edition 0.8. It is logged as it was sent, so the size of its defaults costs nothing."""
 _KEY_DEPTH_MAX: Final = 32
 _SHORT_NAME: Final = 32
 """A client may send an Enum's value in place of its name. Longer names count like defaults."""

@@ -9,9 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.documents.stored_formats.rules import ASK_GATING, HEURISTICS_NEED_MARKER, STRICT_HEURISTICS
+from cluster.documents.stored_formats.rules import ASK_GATING, HEURISTICS_NEED_MARKER, STRICT_HEURISTICS, UNMARKED_RULES
 
-_UNMARKED_MAX: Final = 5
 _CAUTIOUS: Final = 4
 
 
@@ -25,7 +24,7 @@ class Stamp:
     @property
     def semantics(self) -> int:
         """The format whose rules the code has, apart from the exceptions below."""
-        return self.format if self.is_marked else min(self.format, _UNMARKED_MAX)
+        return self.format if self.is_marked else min(self.format, UNMARKED_RULES - 1)
 
     @property
     def conflict_semantics(self) -> int:

@@ -19,7 +19,6 @@ def aggregate_class(
     gate: Callable[..., bool],
     module: str,
     policy_of: Callable[[str], Callable[..., bool]],
-    semantics: int,
 ) -> type[Aggregate]:
     """Build the class for one aggregate. Raises TypeError or ValueError.
 
@@ -28,11 +27,11 @@ def aggregate_class(
     module: the value of the class's `__module__`.
     policy_of: returns the policy that a scoped index or measure names.
     """
-    measures = {measured: _measure(one, policy_of, semantics) for measured, one in given.measures.items()}
+    measures = {measured: _measure(one, policy_of) for measured, one in given.measures.items()}
     return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
 
 
-def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., bool]], semantics: int) -> Any:
+def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., bool]]) -> Any:
     options = asdict(given)
     del options["scope"], options["allow"]
     unscoped: Any
@@ -40,9 +39,10 @@ def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., b
         case declared.Index():
             del options["ranked"]
             unscoped = measure.index(*options.pop("by"), **options)
-            unscoped = add_ranking(unscoped, given.ranked, semantics)
+            if given.ranked is not UNSET:
+                unscoped = add_ranking(unscoped, given.ranked)
         case declared.Group():
-            unscoped = measure.group(given.by, _measure(given.of, policy_of, semantics), disclose=given.disclose)
+            unscoped = measure.group(given.by, _measure(given.of, policy_of), disclose=given.disclose)
         case _:
             unscoped = getattr(measure, str(given.__struct_config__.tag))(**options)
 
@@ -52,4 +52,4 @@ def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., b
     if given.allow is not UNSET:
         allow = policy_of(given.allow)
     add = add_scope if isinstance(given, declared.Index) else scope_measure
-    return add(unscoped, given.scope, allow, semantics)
+    return add(unscoped, given.scope, allow)

@@ -46,7 +46,7 @@ class _UnknownOption(msgspec.Struct, frozen=True):
 class _Wire(msgspec.Struct, frozen=True, rename="camel"):
     """The members of a source map's JSON that Moot reads.
 
-    unknown_options: an extension of a manifest's map. The manifest itself cannot hold it, because older nodes would reject it.
+    unknown_options: an extension of a manifest's map.
     """
 
     sources: list[str | None]

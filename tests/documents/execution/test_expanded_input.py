@@ -79,12 +79,12 @@ def test_a_presence_value_must_fit_its_limit_with_its_defaults(count, fits):
         assert len(json.loads(presence.canonical(encoded({"pages": [{}] * count}).ljust(1_000)))["pages"]) == count
 
 
-@pytest.mark.parametrize(("format", "fits"), [(None, True), (7, True), (8, False)])
-def test_a_state_of_many_small_defaults_is_accepted_before_edition_8(format, fits):
+@pytest.mark.parametrize("format", [1, None, 8])
+def test_a_state_of_many_small_defaults_is_rejected_in_every_format(format):
     source = SOURCE.replace("10_000", "1").replace("tuple[int, ...] = (0,) * 50", "tuple[bool, ...] = (False,) * 1_000")
     program = loaded(source, format=format)
     pages = {"a": [{}] * 3_100}
-    with nullcontext() if fits else pytest.raises(TooLarge, match="to the state"):
+    with pytest.raises(TooLarge, match="to the state"):
         check_state(program, msgspec.msgpack.encode({"pages": pages}))
-    with nullcontext() if fits else pytest.raises(TooLarge, match="to the patch"):
+    with pytest.raises(TooLarge, match="to the patch"):
         check_repair(program, encoded({"reason": "a test", "patch": [{"op": "add", "path": "/pages", "value": pages}]}))

@@ -191,7 +191,7 @@ def test_missing_and_invalid_rules_are_rejected():
     bare = Bundle("document", (("document.py", source.encode()),))
     with pytest.raises(InvalidBundle, match="has no time zone rules"):
         BundleLoader().load(bare.encode())
-    with pytest.raises(InvalidBundle, match="requires bundle format 4"):
+    with pytest.raises(InvalidBundle, match="import: "):
         loaded(source, format=3)
     for offset, transitions, indexes in [(86_400, [], b"\0"), (0, [], b"\1"), (0, [1], b"\0"), (0, [2, 1], bytes(3))]:
         rules = msgspec.msgpack.encode(["2030a", [[["A"], [[offset, 0, "A"]], transitions, indexes, None]]])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.documents.state.schema_definitions import EARLIER_ITEMS_MAX, REPEATED_ITEMS_MAX, Definitions, TooRepetitive
+from cluster.documents.state.schema_definitions import REPEATED_ITEMS_MAX, Definitions, TooRepetitive
 from cluster.documents.state.values.annotations import state_type
 
 PAIR = state_type(tuple[int, int], owner=Definitions)
@@ -18,11 +18,10 @@ def test_shared_tuples_are_numbered_from_one_and_described_once():
     ]
 
 
-@pytest.mark.parametrize(("semantics", "limit"), [(7, EARLIER_ITEMS_MAX), (8, REPEATED_ITEMS_MAX)])
-def test_tuples_within_tuples_may_repeat_up_to_the_limit(semantics, limit):
-    definitions = Definitions(shares_tuples=False, semantics=semantics)
+def test_tuples_within_tuples_may_repeat_up_to_the_limit():
+    definitions = Definitions(shares_tuples=False)
     definitions.describe_tuple(OUTER, 2)
     for _ in range(2):
-        definitions.describe_tuple(PAIR, limit)
+        definitions.describe_tuple(PAIR, REPEATED_ITEMS_MAX)
     with pytest.raises(TooRepetitive):
         definitions.describe_tuple(PAIR, 1)

@@ -14,21 +14,19 @@ def score(text, query):
 
 
 @pytest.mark.parametrize(
-    ("text", "query", "needs_pairs", "expected"),
+    ("text", "query", "expected"),
     [
-        ("北京", "北京", True, True),
-        ("京北", "北京", True, False),
-        ("京北", "北京", False, True),
-        ("上海", "北京", False, False),
-        ("red", "blue", False, False),
-        ("reddish", "red", True, False),
-        ("reddish", "red*", True, True),
-        ("red", "*", True, True),
+        ("北京", "北京", True),
+        ("京北", "北京", False),
+        ("上海", "北京", False),
+        ("red", "blue", False),
+        ("reddish", "red", False),
+        ("reddish", "red*", True),
+        ("red", "*", True),
     ],
 )
-def test_a_query_matches_whole_words_a_final_prefix_and_adjacent_ideographs(text, query, needs_pairs, expected):
-    fields = FIELDS._replace(needs_pairs=needs_pairs)
-    assert matches(fields.pack({"text": text}), fields.patterns({"text": query})) is expected
+def test_a_query_matches_whole_words_a_final_prefix_and_adjacent_ideographs(text, query, expected):
+    assert matches(FIELDS.pack({"text": text}), FIELDS.patterns({"text": query})) is expected
 
 
 def test_a_prefix_scores_as_the_heaviest_of_its_words():

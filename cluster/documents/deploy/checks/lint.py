@@ -8,8 +8,7 @@ Invariant: code without findings reaches the interpreter only through sandbox/au
 state. Dunder names, private names that the bundle does not define, and reflection such as `getattr` are rejected. Metering is
 done separately, by sandbox/instrument.py.
 
-Code of an older format is checked as strictly as that format's release checked it, because the cluster may still have nodes of
-that release.
+Stored code must keep loading, so a check never applies to a format that is older than the check.
 """
 
 from __future__ import annotations
@@ -50,11 +49,7 @@ from cluster.documents.source import (
 from cluster.documents.state.values.table import INSTEAD
 from cluster.documents.stored_formats.rules import (
     EXTENDED_SYNTAX,
-    FIRST_FORMAT,
-    GRPC_NAMES,
-    IDENTITY_CLAIMS,
     MEMBER_LIMIT,
-    PUBLIC_PAGES,
 )
 
 FINDINGS_MAX: Final = 200
@@ -150,8 +145,6 @@ class Linter(Visitor):
 
     def _import_of(self, name: str) -> str:
         """Return a suggestion for importing a name, or an empty string."""
-        if name == "Identity" and self._semantics < IDENTITY_CLAIMS:
-            return "for @on.identify, pin edition 0.7 or later and import it from moot"
         if allowed_modules.names(name, self._semantics) is not None:
             return f"write `import {name}`"
         if module := allowed_modules.module_with(name, self._semantics):
@@ -337,13 +330,7 @@ class Linter(Visitor):
                 self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would bypass metering", "use composition")
 
         for option in node.keywords:
-            newer = ("space", "source", "page", "guests", "delete_after")[
-                : {FIRST_FORMAT: 0, EXTENDED_SYNTAX: 2, PUBLIC_PAGES: 3}.get(self._semantics)
-            ]
-            if option.arg == "grpc_names":
-                if self._semantics < GRPC_NAMES:
-                    self.refuse(node, "base-class", "class option grpc_names is not available", "pin edition 0.8 or later")
-            elif option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
+            if option.arg not in lint_rules.CLASS_OPTIONS:
                 self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
 
         for part in [*node.decorator_list, *node.bases, *node.keywords]:

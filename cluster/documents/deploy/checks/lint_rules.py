@@ -36,7 +36,6 @@ def _all(names: str, code: str, reason: str, replacement: str) -> dict[str, _Rul
 
 MODULES: Final[dict[str, _Rule]] = (
     _all("time sched calendar", "ambient-time", "reads the clock", "use ctx.now")
-    | _all("zoneinfo", "platform", "requires bundle format 4", "deploy with release 0.4 or later")
     | _all(
         "hmac",
         "secrets",
@@ -140,6 +139,10 @@ CHANGING: Final = frozenset(
     _words("append extend insert remove pop clear sort reverse update setdefault popitem add discard difference_update")
 )
 """Methods that mutate a list, dict or set."""
+CLASS_OPTIONS: Final = frozenset(
+    _words("version on_missing space source page guests delete_after grpc_names total frozen kw_only")
+)
+"""The keywords that a class statement may have."""
 NAMED_TUPLE: Final = frozenset({"_replace", "_asdict", "_fields", "_make"})
 """The underscore-prefixed members of named tuples. No Moot object that author code can reach has these names."""
 BASES: Final = frozenset({"abc", "collections.abc"})

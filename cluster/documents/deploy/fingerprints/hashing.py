@@ -49,7 +49,7 @@ def _without_static_files(bundle: Bundle) -> list[tuple[str, bytes]]:
 
 
 def _digest(bundle: Bundle, code: object) -> bytes:
-    """Hash code together with what determines its meaning: the edition, the document class and the time zone rules."""
+    """Hash code together with what determines its meaning: the stamp, the document class and the time zone rules."""
     parts = [bundle.format, bundle.stamp.is_marked, bundle.entry, dict(bundle.files).get(RULES_FILE), code]
     return blake2b(msgspec.msgpack.encode(parts), digest_size=32).digest()
 

@@ -185,17 +185,13 @@ class Aggregates:
         _, aggregate, index = self.find(query.space, query.aggregate)
         if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
-        hides_count = self.hides_count(query.space, aggregate, query.principal)
+        hides_count = aggregate.hides_count
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
             return QueryKey(query.space, query.aggregate, query.page, "", public, hides_count=hides_count)
         page = aggregate.page(index, query.page)
         who = query.principal if page.personal else ""
         return QueryKey(query.space, query.aggregate, query.page, who, scope=page.scope, hides_count=hides_count)
-
-    def hides_count(self, space: str, aggregate: DeclaredAggregate, caller: str) -> bool:
-        """Whether an aggregate hides the number of documents from a caller."""
-        return aggregate.hides_count and not self._gates.admits(aggregate.shows_count_to, space, caller)
 
     def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
         """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""

@@ -550,7 +550,7 @@ class LiveQueries:
             if not self._gates.admits(aggregate.admits, live.question.space, watcher.principal):
                 self._refuse(watcher, failure_of(PermissionDenied("access denied by the aggregate's gate")))
                 return False
-            if self._aggregates.hides_count(live.question.space, aggregate, watcher.principal) != live.question.hides_count:
+            if aggregate.hides_count != live.question.hides_count:
                 self._rejoin(live, watcher, now_ms)
                 return False
             watcher.code_hash = live.code_hash

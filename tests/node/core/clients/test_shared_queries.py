@@ -69,10 +69,9 @@ class Gateway(LoneNode):
         self.streams, self.live = self.clients.streams, self.clients.live_queries
         self.redeploy(**code)
 
-    def redeploy(self, name="Sum", denied="", hides_count=False, lister="", **page):
+    def redeploy(self, name="Sum", denied="", hides_count=False, **page):
         aggregate = SimpleNamespace(admits=denied.__ne__, page=lambda *_: Sum(**page), hides_count=hides_count)
         aggregate.total = lambda hides_count: Sum()
-        aggregate.shows_count_to = lister.__eq__
         self.code_hash = self.deploy(b"tally %d" % len(self.programs), stored=False)
         self.programs[self.code_hash] = SimpleNamespace(aggregates={name: aggregate})
 
@@ -205,31 +204,19 @@ def test_identical_requests_share_a_round_whose_result_reports_what_is_missing(k
         assert client.view == {"total": 3, "complete": not left_out, "left_out": shown}
 
 
-@pytest.mark.parametrize("kind", [Kind.QUERY, Kind.WATCH])
-def test_only_a_caller_who_may_list_gets_hidden_numbers(kind):
-    node = Gateway(hides_count=True, lister=ANN)
-    node.parts[1] |= {"left_out": 5}
-    ann, bob = [Viewer(node, kind, who=who) for who in (ANN, BOB)]
-    node.settle()
-
-    ann.read()
-    bob.read()
-    assert (ann.view["left_out"], bob.view["left_out"]) == (5, 1)
-
-
-def test_a_deployment_decides_again_which_viewers_get_hidden_numbers():
+def test_a_deployment_decides_again_whether_the_numbers_are_hidden():
     node = Gateway()
     viewers = {who: Viewer(node, who=who) for who in (ANN, BOB)}
     node.settle()
 
-    for left_out, lister in enumerate([ANN, BOB, ""], 5):
-        node.redeploy(hides_count=True, lister=lister)
+    for left_out, hides_count in enumerate([True, False, True], 5):
+        node.redeploy(hides_count=hides_count)
         node.parts[1] |= {"left_out": left_out}
         node.settle(LATER_MS)
         node.settle(LATER_MS)
-        for who, viewer in viewers.items():
+        for viewer in viewers.values():
             viewer.read()
-            assert (viewer.failure, viewer.view["left_out"]) == (None, left_out if who == lister else 1)
+            assert (viewer.failure, viewer.view["left_out"]) == (None, 1 if hides_count else left_out)
 
 
 def test_a_failed_shard_fails_the_round_but_not_the_queries_that_wait_for_the_next():

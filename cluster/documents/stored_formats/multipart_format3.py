@@ -3,33 +3,40 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
-from cluster.documents.http.multipart import BOUNDARY_BYTES_MAX, NAME_ESCAPES, NEWLINE, PARTS_MAX, SentFile, sent_file
+File = TypeVar("File")
 
+_PARTS_MAX: Final = 1000
+_BOUNDARY_BYTES_MAX: Final = 72
+_NEWLINE: Final = b"\r\n"
+_NAME_ESCAPES: Final = (("%22", '"'), ("%0D", "\r"), ("%0A", "\n"))
 _PARAMETER: Final = re.compile(rb';[ \t]*(name|filename)="([^"]*)"', re.IGNORECASE)
 
 
-def parts_of(body: bytes) -> dict[str, str | SentFile]:
+def parts_of(body: bytes, sent_file: Callable[[str, bytes, str], File]) -> dict[str, str | File]:
     """Parse a form into its parts by name.
 
     The last of a repeated name wins. Raises ValueError with a message for the client.
+
+    sent_file: builds a file from its path, content and media type.
     """
-    boundary, found, _ = body.partition(NEWLINE)
-    if not found or not boundary.startswith(b"--") or len(boundary) > BOUNDARY_BYTES_MAX:
+    boundary, found, _ = body.partition(_NEWLINE)
+    if not found or not boundary.startswith(b"--") or len(boundary) > _BOUNDARY_BYTES_MAX:
         raise ValueError("a form with files begins with its boundary")
-    first, *parts = (NEWLINE + body).split(NEWLINE + boundary)
-    if first or len(parts) > PARTS_MAX + 1 or not parts.pop().startswith(b"--"):
-        raise ValueError(f"a form has at most {PARTS_MAX} parts, and ends with its boundary")
-    return dict(map(_part, parts))
+    first, *parts = (_NEWLINE + body).split(_NEWLINE + boundary)
+    if first or len(parts) > _PARTS_MAX + 1 or not parts.pop().startswith(b"--"):
+        raise ValueError(f"a form has at most {_PARTS_MAX} parts, and ends with its boundary")
+    return dict(_part(part, sent_file) for part in parts)
 
 
-def _part(part: bytes) -> tuple[str, str | SentFile]:
-    head, found, content = part.partition(NEWLINE + NEWLINE)
+def _part(part: bytes, sent_file: Callable[[str, bytes, str], File]) -> tuple[str, str | File]:
+    head, found, content = part.partition(_NEWLINE + _NEWLINE)
     name = None
     filename = None
     media_type = ""
-    for line in head.split(NEWLINE):
+    for line in head.split(_NEWLINE):
         header, _, value = line.partition(b":")
         if header.strip().lower() == b"content-disposition":
             given = {each.lower(): _text(text) for each, text in _PARAMETER.findall(value)}
@@ -50,6 +57,6 @@ def _text(given: bytes, *, quoted: bool = True) -> str:
     except UnicodeDecodeError:
         raise ValueError("the form is not UTF-8") from None
     if quoted:
-        for code, character in NAME_ESCAPES:
+        for code, character in _NAME_ESCAPES:
             text = text.replace(code, character)
     return text
