@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 from cluster.documents.api.document import anyone, is_policy, marks_of
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.state import FieldOptions
-from cluster.documents.stored_formats.rules import STRICT_BASES
 
 if TYPE_CHECKING:
     from cluster.documents.deploy.checks.findings import Finding
@@ -41,7 +40,6 @@ def check_python_bases(
     modules: the names of the modules that define the bases.
     """
     cls = declaration.cls
-    is_strict = declaration.semantics >= STRICT_BASES
     bases = [kind for kind in cls.__mro__ if kind.__module__.partition(".")[2] in modules]
 
     for base, mixin, name in _shadowed_members(cls, bases):
@@ -50,14 +48,10 @@ def check_python_bases(
         finding = located(((mixin, name), "policy", reason, instead))
         if _restricts(mixin, name, vars(base)[name]):
             declaration.exposures.append(f"{finding.file}:{finding.line}: {reason}")
-            declaration.undeployable.append(finding)
-        elif is_strict:
-            declaration.undeployable.append(finding)
-        else:
-            declaration.doubts.append(str(finding))
+        declaration.undeployable.append(finding)
 
     holder = next((kind for kind in cls.__mro__ if _OPEN_DEFAULT in vars(kind)), None)
-    if is_strict and holder in bases and not declaration.undeployable:
+    if holder in bases and not declaration.undeployable:
         reason = f"{cls.__name__} does not override {_OPEN_DEFAULT}, which admits everyone who passes the gate"
         instead = f"write the @read.policy {_OPEN_DEFAULT}, and return True from it if that is intended"
         declaration.undeployable.append(located(((cls, ""), "policy", reason, instead)))

@@ -10,7 +10,7 @@ from cluster.ai.chat_document import ChatDocument
 from cluster.client import Blob, Refusal, connect
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.deploy.new_code import deployable, warnings_about
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.typescript.building import build
 from cluster.errors import CodeMissing, InvalidBundle
 from cluster.yjs.ydocument import YDocument
@@ -18,6 +18,7 @@ from tests.documents.declaration.released_bases import with_released_bases
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.node.membership.founding import a_cluster
 from tests.seeds import extended, share
+from tests.stored_bundles import stored
 from tests.upgrade.release import files, packed
 
 TESTS = Path(__file__).parents[2]
@@ -54,8 +55,8 @@ def load(bundle):
     return BundleLoader().load(bundle.encode())
 
 
-def mixed(member, bases="YDocument, ChatDocument, Page", own="pass", pin=None):
-    return from_source(MIXED.format(member, bases, own), name="note", entry="note:Note").pinned(pin)
+def mixed(member, bases="YDocument, ChatDocument, Page", own="pass"):
+    return from_source(MIXED.format(member, bases, own), name="note", entry="note:Note")
 
 
 def policies_of(base):
@@ -75,7 +76,7 @@ def policies_of(base):
 def test_a_base_must_not_override_a_restriction(member):
     with pytest.raises(InvalidBundle, match=r"note\.py:\d+.*Document\.\w+ overrides Page\."):
         deployable(load(mixed(member)))
-    assert load(mixed(member)).declaration.exposures, "deployed code keeps loading"
+    assert load(stored(mixed(member), 5)).declaration.exposures, "deployed code keeps loading"
 
 
 @pytest.mark.slow
@@ -90,18 +91,16 @@ def test_super_must_not_reach_the_default_in_place_of_the_authors_policy():
     ("bases", "own"), [("Page, YDocument", "pass"), ("YDocument, Page", POLICY.format("may_read", "False"))]
 )
 def test_an_authors_policy_that_takes_precedence_is_accepted(bases, own):
-    assert warnings_about(deployable(load(mixed(POLICY.format("may_read", "False"), bases, own, pin=6)))) == []
+    assert deployable(load(mixed(POLICY.format("may_read", "False"), bases, own))).declaration.exposures == []
 
 
 @pytest.mark.slow
-def test_only_edition_0_6_rejects_a_harmless_collision_and_the_open_default():
+def test_a_harmless_collision_and_the_open_default_are_rejected_only_in_new_code():
     hook = "def edited(self, ctx: Command) -> None: ..."
-    for pin in (None, 5):
-        (warning,) = warnings_about(deployable(load(mixed(hook, pin=pin))))
-        assert "YDocument.edited overrides Page.edited" in warning
     for member, reason in ((hook, "overrides Page.edited"), ("pass", "does not override may_read")):
         with pytest.raises(InvalidBundle, match=reason):
-            deployable(load(mixed(member, pin=6)))
+            deployable(load(mixed(member)))
+        assert load(stored(mixed(member), 5)).declaration.exposures == []
 
 
 @pytest.fixture(scope="module")
@@ -120,10 +119,10 @@ def packages(tmp_path_factory, released):
     return old, new
 
 
-def built(folder, text, edition="0.5"):
+def built(folder, text):
     made = project(folder, f"main{len(list(folder.iterdir()))}", "")
     (made / "main.ts").write_text(text)
-    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "main.ts", "edition": edition}}))
+    (made / "package.json").write_text(json.dumps({"type": "module", "moot": {"document": "main.ts"}}))
     build(made)
     return from_path(made)
 
@@ -150,26 +149,26 @@ def test_a_policy_that_0_5_0_dropped_is_reported_and_no_longer_builds(packages, 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "code",
-    [NOTE % ("{ mayEdit }", "{}"), extended(NOTE % ("all", "all")), CHAT % "all", extended(CHAT % "{ mayChat: anyone }")],
-    ids=["default", "shared by a note", "shared by a chat", "open"],
+    [NOTE % ("all", "all"), CHAT % "all", extended(CHAT % "{ mayChat: anyone }")],
+    ids=["shared by a note", "shared by a chat", "open"],
 )
 def test_correct_options_are_accepted_and_not_reported(packages, code):
     for folder in packages:
-        assert warnings_about(deployable(load(built(folder, HEAD + code)))) == []
+        assert deployable(load(built(folder, HEAD + code))).declaration.exposures == []
 
 
 @needs_node
 @pytest.mark.slow
-def test_edition_0_6_requires_the_readers(packages):
+def test_a_note_requires_its_readers(packages):
     with pytest.raises(InvalidBundle, match="needs the policy `mayRead`"):
-        built(packages[1], HEAD + NOTE % ("{ mayEdit }", "{}"), "0.6")
+        built(packages[1], HEAD + NOTE % ("{ mayEdit }", "{}"))
 
 
 @pytest.fixture(params=["python", pytest.param("typescript", marks=[needs_node, pytest.mark.extended])])
 def versions(request, released):
     """The same note and chat, each with the base of 0.5.0 and with the current one."""
     if request.param == "python":
-        bundles = [from_path(TESTS / path).pinned(5) for path in ("yjs/team_note.py", "ai/chats.py")]
+        bundles = [from_path(TESTS / path) for path in ("yjs/team_note.py", "ai/chats.py")]
         return [(with_released_bases(bundle, released), bundle) for bundle in bundles]
     sources = [(TESTS / "editors" / path).read_text() for path in ("provider/team_note.ts", "chat/chats.ts")]
     return [[built(folder, text) for folder in request.getfixturevalue("packages")] for text in sources]

@@ -3,9 +3,10 @@
 import pytest
 
 from cluster.documents.deploy import allowed_modules
-from cluster.documents.deploy.allowed_modules import NAMES, SINCE
-from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.allowed_modules import NAMES
+from cluster.documents.deploy.bundle import FORMAT, Bundle
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.stored_formats.allowed_modules import first_format_of
 from cluster.documents.stored_formats.rules import EXTENDED_IMPORTS, FIRST_FORMAT, FULL_METERING, SHADOWED_MODULES
 from cluster.errors import InvalidBundle
 from tests.stored_bundles import stored
@@ -14,12 +15,12 @@ DOCUMENT = b"from cluster import Document, anyone\nclass Box(Document):\n    gat
 
 
 def test_a_name_exists_exactly_from_the_format_that_added_it():
-    built = {format: allowed_modules._build(format) for format in range(FIRST_FORMAT, max(SINCE) + 1)}
+    built = {format: allowed_modules._build(format) for format in range(FIRST_FORMAT, FORMAT + 1)}
     for module, held in NAMES.items():
         for name in held.keys() - {"abc"}:
-            since = max((since for since, added in SINCE.items() if name in added.get(module, ())), default=FIRST_FORMAT)
+            since = first_format_of(module, name)
             having = [format for format, modules in built.items() if hasattr(modules.get(module), name)]
-            assert having == list(range(since, max(SINCE) + 1)), f"{module}.{name}"
+            assert having == list(range(since, FORMAT + 1)), f"{module}.{name}"
     assert "csv" in built[EXTENDED_IMPORTS].keys() - built[FIRST_FORMAT].keys()
     assert vars(built[EXTENDED_IMPORTS]["math"])["isclose"] is NAMES["math"]["isclose"]
     assert vars(built[EXTENDED_IMPORTS]["html"])["escape"] is NAMES["html"]["escape"]

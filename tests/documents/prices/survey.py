@@ -446,7 +446,7 @@ def budget_used(make):
 
 def compare(lab, pattern, in_full):
     """Print each call that uses more of the budget in the newest format than in an earlier one, and at last the totals."""
-    dicts.INSERT_STEPS = 0  # edition 0.6 takes this from the budget on purpose; test_formats.py checks it
+    dicts.INSERT_STEPS = 0  # format 6 takes this from the budget on purpose; test_formats.py checks it
     newest = Lab(SEMANTICS, COMPARED_STEPS, Settings().steps_max)
     earlier = {format: Lab(format, COMPARED_STEPS) for format in range(1, SEMANTICS)}
     compared = Counter()

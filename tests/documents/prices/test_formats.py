@@ -102,7 +102,7 @@ def test_an_operation_that_had_a_price_keeps_it(statement):
         ("str.maketrans(TABLE)", 1 + 880 // 64, 1 + 880 // 64 + 880 // 4),
     ],
 )
-def test_only_a_pin_to_edition_0_6_raises_a_price(statement, before, after):
+def test_only_format_6_with_the_marker_raises_a_price(statement, before, after):
     around = 4  # the handler's other steps
     assert [second(statement, format).steps - around for format in (None, 5, 6)] == [before, before, after]
 

@@ -96,16 +96,16 @@ def test_a_write_keeps_the_document_in_its_index_or_fails(name):
 
 
 @pytest.mark.parametrize("name", [name for name, (*_, succeeds) in HISTORIES.items() if not succeeds])
-@pytest.mark.parametrize("cause", ["format 4", "no pin", "planted bug"])
+@pytest.mark.parametrize("cause", ["format 4", "no marker", "planted bug"])
 def test_without_the_check_the_document_is_left_out(name, cause, monkeypatch):
     source, commands, _ = HISTORIES[name]
     if cause == "planted bug":
         monkeypatch.setattr(instance, "outgrows_index", lambda *_: False)
-    note = created(source, format={"format 4": 4, "no pin": None}.get(cause, 5))
+    note = created(source, format={"format 4": 4, "no marker": None}.get(cause, 5))
     assert (last_outcome(note, commands).code, total_of(note).left_out) == (Code.OK, 1)
 
 
-def test_unpinned_code_has_the_size_limit_of_its_edition():
+def test_code_without_the_marker_has_the_size_limit_of_format_5():
     note = created(NOTE, format=None)
     assert (last_outcome(note, [share(1000)]).code, total_of(note).left_out) == (Code.OK, 0)
 

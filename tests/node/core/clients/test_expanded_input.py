@@ -83,15 +83,11 @@ MANY = [{}] * 700
 """70 MB with their defaults."""
 
 
-def sheets_in(format):
-    world, client = authored("sheets", bundle.from_source(SOURCE).pinned(format).encode(), shards=1)
-    client.result(Kind.CREATE, "a", **SHEETS)
-    return world, client
-
-
 @pytest.fixture
 def sheets():
-    return sheets_in(bundle.FORMAT)
+    world, client = authored("sheets", bundle.from_source(SOURCE).encode(), shards=1)
+    client.result(Kind.CREATE, "a", **SHEETS)
+    return world, client
 
 
 @pytest.fixture
@@ -151,21 +147,6 @@ def test_an_oversized_input_is_rejected_before_any_record_is_built(sheets, built
     assert "Row" in built
 
 
-@pytest.mark.parametrize("format", [None, 7])
-@pytest.mark.parametrize("way", ["answer", "body"])
-def test_defaults_that_are_never_encoded_may_be_large_before_edition_8(way, format):
-    assert INPUTS[way](*sheets_in(format), MANY).failure is None
-
-
-@pytest.mark.parametrize("way", ["message", "first use", "constructor", "view", "repair", "import", "fork"])
-def test_an_input_that_no_release_could_serve_is_rejected_in_every_edition(built, way):
-    rows = MANY
-    if way in ("repair", "import", "fork"):
-        rows = MANY * 4
-    failure = failure_of(INPUTS[way](*sheets_in(None), rows))
-    assert (failure.reason, failure.details["limit"], built.count("Row")) == ("TOO_LARGE", "expansion_max", 0)
-
-
 def test_a_body_is_measured_only_as_the_type_that_its_handler_reads(sheets):
     assert post(sheets[1], MANY, "/plain").failure is None
 
@@ -174,7 +155,7 @@ def test_a_body_is_measured_only_as_the_type_that_its_handler_reads(sheets):
 def test_a_body_is_measured_as_the_type_in_a_manifest():
     records = program_bundles.BANK["records"] | {"Row": {"text": {"type": "str", "default": "x" * 100_000}}}
     routes = {"load": {"path": "/", "method": "POST", "body": "list[Row]"}, "other": {"path": "/other", "method": "POST"}}
-    program = BundleLoader().load(program_bundles.bundle(records=records, routes=routes).pinned(bundle.FORMAT).encode())
+    program = BundleLoader().load(program_bundles.bundle(records=records, routes=routes).encode())
 
     def check(path):
         request = msgspec.json.encode({"method": "POST", "path": path, "text": json.dumps(MANY)})

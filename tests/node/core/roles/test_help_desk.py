@@ -179,8 +179,6 @@ def test_a_paused_read_does_not_outlive_its_verdict(kind, function, monkeypatch)
 @pytest.mark.parametrize(
     ("source", "message"),
     [
-        (SOURCE.replace('"0.8"', '"0.7"'), "`shared_with` needs a pin to edition 0.8"),
-        (SOURCE.replace('"0.8"', '"0.7"').replace('(shared_with="tickets")', ""), "policy_of` needs a pin to edition 0.8"),
         (SOURCE.replace('(shared_with="tickets")', ""), "is not shared"),
         (SOURCE.replace('key="org"', 'key="customer"'), "not a field that holds a string"),
     ],

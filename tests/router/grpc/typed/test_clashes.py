@@ -73,15 +73,9 @@ def test_invalid_names_are_rejected(names):
         api_of("a: int", f"grpc_names={names}")
 
 
-def test_the_option_needs_edition_0_8():
-    with pytest.raises(InvalidBundle, match=r"edition 0\.8"):
-        load(source("a: int", "grpc_names={}").replace('"0.8"', '"0.7"'))
-
-
-@pytest.mark.parametrize(("semantics", "chosen", "reason"), [(7, "label", r"edition 0\.8"), (8, "1", "gRPC name of name")])
-def test_a_manifest_is_checked_like_a_class(semantics, chosen, reason):
-    bundle = program_bundles.bundle(grpc_names={"name": chosen}).pinned(semantics)
-    with pytest.raises(InvalidBundle, match=reason):
+def test_a_manifest_is_checked_like_a_class():
+    bundle = program_bundles.bundle(grpc_names={"name": "1"})
+    with pytest.raises(InvalidBundle, match="gRPC name of name"):
         read_schema(bundle)
 
 

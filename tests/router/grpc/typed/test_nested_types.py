@@ -19,6 +19,7 @@ from cluster.router.grpc.typed.changes import typed_client_warnings
 from cluster.router.grpc.typed.files import proto_text
 from cluster.router.grpc.typed.translator import Translator
 from cluster.tools.stubs import python_stub, typescript_stub
+from tests.stored_bundles import stored
 
 HEAD = """from dataclasses import dataclass
 from typing import NamedTuple
@@ -52,7 +53,7 @@ def nested(level, depth):
 def load(tmp_path):
     def load_source(source, format=bundle.FORMAT):
         (file := tmp_path / "pages.py").write_text(f"{source}# {tmp_path.name}\n")  # the loader caches by source
-        return BundleLoader().load(bundle.from_path(file).pinned(format).encode())
+        return BundleLoader().load(stored(bundle.from_path(file), format).encode())
 
     return load_source
 
@@ -68,21 +69,6 @@ def test_the_output_is_in_proportion_to_the_source(load, level):
     for generate in (python_stub, typescript_stub):
         with pytest.raises(TooLarge, match="repeats its tuples"):
             generate(schema, "pages")
-
-
-@pytest.mark.parametrize("format", [None, 7])
-def test_a_large_grid_keeps_its_messages_and_stubs_before_edition_8(load, format):
-    source = f"{HEAD}Row = tuple[{'int, ' * 65}]\nGrid = tuple[{'Row, ' * 65}]\n{TAIL.format('Grid')}"
-    schema = load(source, format).schema()
-    assert {"PagesViewValue", "PagesViewValueItem65"} <= Api(schema, "pages").messages.keys()
-    for generate in (python_stub, typescript_stub):
-        assert "value" in generate(schema, "pages")
-
-
-@pytest.mark.parametrize(("depth", "is_shared"), [(12, False), (13, True)])
-def test_only_deep_tuples_are_shared_before_edition_8(load, monkeypatch, depth, is_shared):
-    monkeypatch.setattr(schema_definitions, "REPEATED_ITEMS_MAX", 0)
-    assert bool(load(nested("{outer} = tuple[{inner}, int]\n", depth), 7).schema()["$defs"]) is is_shared
 
 
 def test_comments_omit_long_defaults(load):
@@ -112,7 +98,7 @@ def test_shared_tuples_are_alike_on_the_wire(load, monkeypatch, level):
 
 
 @pytest.mark.parametrize("level", [*DOUBLING.values(), DEFAULTS], ids=[*DOUBLING, "defaults"])
-@pytest.mark.parametrize(("format", "depth", "limit"), [(8, 18, "262,144"), (7, 22, "4,194,304"), (None, 22, "4,194,304")])
+@pytest.mark.parametrize(("format", "depth", "limit"), [(8, 18, "262,144"), (7, 22, "4,194,304")])
 def test_an_exponential_type_is_rejected_before_it_is_built(load, level, format, depth, limit):
     with pytest.raises(InvalidBundle, match=rf"pages\.py:\d+: annotation: .* expand to more than {limit} parts"):
         load(nested(level, depth), format)
@@ -130,10 +116,9 @@ def test_the_limit_counts_each_type_once_per_use_and_spares_deployed_code(load, 
     assert load(f"{source}# other code\n").schema()["fields"]
 
 
-@pytest.mark.parametrize("format", [None, 7])
-def test_the_lower_limit_does_not_apply_before_edition_8(load, monkeypatch, format):
+def test_the_lower_limit_does_not_apply_before_format_8(load, monkeypatch):
     monkeypatch.setattr(type_sizes, "EXPANDED_TYPES_MAX", 1)
-    assert load(nested(DOUBLING["alias"], 3), format).schema()["fields"]
+    assert load(nested(DOUBLING["alias"], 3), 7).schema()["fields"]
 
 
 def test_records_do_not_multiply(load):
