@@ -304,6 +304,14 @@ class DocumentFrozen(RejectedError):
     """
 
 
+class DocumentSuspended(RejectedError):
+    """The document's code was deployed by an earlier release, and serves nothing until its space is deployed again.
+
+    The document is intact, and can still be exported, replayed, repaired and erased. Its alarms, asks and messages wait.
+    space: the name of the space.
+    """
+
+
 class PermissionDenied(RejectedError):
     """The document's access policy denied the request.
 
@@ -762,6 +770,7 @@ __all__ = [
     "DocumentDeleted",
     "DocumentExists",
     "DocumentFrozen",
+    "DocumentSuspended",
     "FileGone",
     "ForeignArchive",
     "FormatTooNew",

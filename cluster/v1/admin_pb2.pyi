@@ -3511,6 +3511,8 @@ class DeploySpaceRequest(_message.Message):
     PLAN_FIELD_NUMBER: _builtins.int
     DROP_FIELDS_FIELD_NUMBER: _builtins.int
     HOSTS_FIELD_NUMBER: _builtins.int
+    AS_STORED_FIELD_NUMBER: _builtins.int
+    RESTAMP_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -3521,6 +3523,14 @@ class DeploySpaceRequest(_message.Message):
     """If true, the code is deployed even if it would reject messages that the previous version accepts."""
     drop_fields: _builtins.bool
     """Whether to allow code that removes fields in which documents hold data. If false, such a deployment is rejected."""
+    as_stored: _builtins.bool
+    """Whether to accept a bundle in the format of an earlier release, as an import or a fork must. Such code is suspended unless
+    an upgrade is unfinished.
+    """
+    restamp: _builtins.bool
+    """If true, the call deploys the space's latest code in the current bundle format, and ignores the other fields except
+    `space`. It returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the code's author must do that.
+    """
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleFile]:
         """The files of the bundle. The node that receives the call converts them to the canonical encoding."""
@@ -3551,10 +3561,12 @@ class DeploySpaceRequest(_message.Message):
         plan: Global___DeploymentPlan | None = ...,
         drop_fields: _builtins.bool = ...,
         hosts: _abc.Iterable[_builtins.str] | None = ...,
+        as_stored: _builtins.bool = ...,
+        restamp: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3673,22 +3685,26 @@ class RollbackSpaceRequest(_message.Message):
     SPACE_FIELD_NUMBER: _builtins.int
     KEEP_FIELDS_FIELD_NUMBER: _builtins.int
     KEEP_AUDIENCE_FIELD_NUMBER: _builtins.int
+    AS_STORED_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
     """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
     keep_audience: _builtins.bool
     """If true, the call changes nothing when the rollback has `warnings`, and the response sets `held_back`."""
+    as_stored: _builtins.bool
+    """Whether to roll back even to code that is suspended, as an import must."""
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         keep_fields: _builtins.bool = ...,
         keep_audience: _builtins.bool = ...,
+        as_stored: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4346,7 +4362,7 @@ class ListSpacesResponse(_message.Message):
 
     @_builtins.property
     def exposures(self) -> _containers.RepeatedCompositeFieldContainer[Global___Exposure]:
-        """The warnings about code that may expose data, sorted by space. Empty unless the request set `with_exposures`."""
+        """The reports of code from earlier releases, sorted by space. Empty unless the request set `with_exposures`."""
 
     def __init__(
         self,
@@ -4364,7 +4380,7 @@ Global___ListSpacesResponse: _TypeAlias = ListSpacesResponse  # noqa: Y015
 
 @_typing.final
 class Exposure(_message.Message):
-    """A warning that code deployed by an older release may expose data until its space is redeployed."""
+    """A report that a space has code in the bundle format of an earlier release."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4373,7 +4389,7 @@ class Exposure(_message.Message):
     space: _builtins.str
     """The name of the space."""
     what: _builtins.str
-    """A description of a declaration in the deployed code, such as a policy, that the cluster does not enforce."""
+    """The rules that the code has and whether it is suspended, or a declaration that those rules do not enforce."""
     def __init__(
         self,
         *,

@@ -643,9 +643,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FinishUpgrade(self, request, context):
-        """Finalizes a rolling upgrade: the cluster switches to the behavior of the serving node's release, and rejects nodes of older
-        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while a node does not respond, runs an older
-        release, or is connected to a router that does.
+        """Finishes an upgrade: the cluster rejects nodes of older releases from then on, and moves the code of every space to the
+        current bundle format. Returns INVALID_ARGUMENT (reason INVALID_REQUEST), and changes nothing, while a node does not respond,
+        a node or router runs an older release, or the author of a space must deploy it first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -8,16 +8,17 @@ from cluster.cli.output import changing, if_json, say
 
 @changing("moot nodes")
 def finish_upgrade(cluster: Cluster) -> None:
-    """Finalize a rolling upgrade after all nodes and routers run this release.
+    """Finish an upgrade after all nodes and routers run this release.
 
-    The cluster switches to this release's behavior and rejects nodes of older releases, so you can no longer downgrade. The
-    first deployment in this release's edition also finalizes the upgrade.
+    The cluster rejects nodes of older releases from then on, so you can no longer downgrade. The code of every space moves to
+    this release's rules, without a new version or an outage. If the author of a space must deploy it first, the command names
+    the space and the remedy, and changes nothing.
 
-    Exit codes: 0 success. 3 no node is reachable. 4 a node or router runs an older release, or a node does not respond.
-    5 outcome unknown: retry.
+    Exit codes: 0 success. 3 no node is reachable. 4 a node or router runs an older release, a node does not respond, or a
+    space must be deployed first. 5 outcome unknown: retry.
 
     Example: moot node finish-upgrade
     """
     answer = cluster.ask("FinishUpgrade")
     if_json({"changed": answer.changed})
-    say("the upgrade is finished: nodes of older releases are refused")
+    say("the upgrade is finished: all code has the rules of this release, and nodes of older releases are refused")

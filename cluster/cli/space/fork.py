@@ -18,9 +18,11 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, open_client, run
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left
-from cluster.cli.output import changing, if_json, progress, say, styled
+from cluster.cli.output import changing, err, if_json, progress, say, styled
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
 from cluster.client import Client
+from cluster.documents.deploy.bundle import code_hash
+from cluster.documents.deploy.restamping import restamped
 from cluster.errors import (
     ClusterError,
     DocumentExists,
@@ -36,6 +38,7 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
+from cluster.tools.transfer.deployments import restamp
 from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Result, Snapshot
 
 PAGE: Final = 1_000
@@ -130,20 +133,25 @@ async def _create_target_space(past: Client, present: Client, name: str, to: str
     """
     standing = standing_in(await call_with_retries(past, "GetSpace", space=name))
     wanted = in_use(standing)
+    bundles = {code: (await call_with_retries(past, "GetBundle", code_hash=code)).bundle for code in wanted}
 
     try:
         found = {each.code_hash for each in standing_in(await call_with_retries(present, "GetSpace", space=to))}
     except UnknownSpace:
         for code, each in wanted.items():
-            bundle = (await call_with_retries(past, "GetBundle", code_hash=code)).bundle
-            await call_with_retries(present, "DeploySpace", space=to, bundle=bundle, plan=each.plan, drop_fields=True)
+            order = {"space": to, "bundle": bundles[code], "plan": each.plan}
+            await call_with_retries(present, "DeploySpace", **order, drop_fields=True, force=True, as_stored=True)
     else:
-        if found - {each.code_hash for each in standing} or wanted.keys() - found:
+        same = {each.code_hash for each in standing} | {code_hash(restamped(bundle)) for bundle in bundles.values()}
+        if found - same or wanted.keys() - found:
             raise Refused(
                 f"the code of space {to} differs from that of the restored space {name}, and would run on the copied documents",
                 next_step=f"name a new space; or if the code of {to} is wrong: moot space rollback {to}",
                 reason="OTHER_CODE",
             )
+
+    if problem := await restamp(present.admin, to, bundles.values()):
+        err.print(problem, style="yellow", soft_wrap=True)
     return frozenset(wanted)
 
 

@@ -12,6 +12,7 @@ from cluster.foundation.access import CLUSTER_AUTHORITY
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.admin.context import AdminContext, Row, list_limit
 from cluster.node.admin.spaces import deployments
+from cluster.node.admin.spaces.commits import wait_until_known
 from cluster.node.system_document import send_until_answered
 from cluster.shard.model.usage import ACCOUNTS, StepCounts
 
@@ -34,7 +35,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
 
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})
-    await deployments.wait_until_known(context, answer["version"])
+    await wait_until_known(context, answer["version"])
 
     try:
         return {"balance": await _balance(context, space)}

@@ -52,6 +52,7 @@ from cluster.errors import (
     ClusterError,
     CodeMissing,
     DocumentFrozen,
+    DocumentSuspended,
     InvalidName,
     InvalidPayload,
     InvalidRequest,
@@ -128,7 +129,7 @@ RULES: Final = GuardRules(
 _REFUSED_BEFORE_THE_GATE: Final = frozenset(error.reason for error in (UnknownRoute, DocumentFrozen, InvalidPayload, TooLarge))
 """The reasons for which a write can be rejected before the document's gate has run."""
 
-_SHOWS_A_DOCUMENT: Final = frozenset(error.reason for error in (UnknownChannel, DocumentFrozen))
+_SHOWS_A_DOCUMENT: Final = frozenset(error.reason for error in (UnknownChannel, DocumentFrozen, DocumentSuspended))
 """The reasons for which an increment can be rejected before the gate has run, and which reveal that the document exists."""
 
 _CONTROL: Final = re.compile("[\\x00-\\x1f]")

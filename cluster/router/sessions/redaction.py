@@ -17,7 +17,15 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from cluster.errors import AskClosed, DocumentDeleted, DocumentFrozen, PermissionDenied, UnknownChannel, UnknownDocument
+from cluster.errors import (
+    AskClosed,
+    DocumentDeleted,
+    DocumentFrozen,
+    DocumentSuspended,
+    PermissionDenied,
+    UnknownChannel,
+    UnknownDocument,
+)
 from cluster.foundation.access import Role
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
@@ -37,7 +45,7 @@ NOT_ASKED: Final = failure_of(AskClosed())
 
 _SHOW_A_DOCUMENT: Final = frozenset(error.reason for error in (PermissionDenied, UnknownDocument, DocumentDeleted))
 _REPLACEMENTS: Final = {
-    Kind.ADD: (_SHOW_A_DOCUMENT | {UnknownChannel.reason, DocumentFrozen.reason}, NO_TALLY),
+    Kind.ADD: (_SHOW_A_DOCUMENT | {UnknownChannel.reason, DocumentFrozen.reason, DocumentSuspended.reason}, NO_TALLY),
     Kind.ANSWER: (_SHOW_A_DOCUMENT | {AskClosed.reason}, NOT_ASKED),
 }
 """By kind of operation: the reasons that would reveal a document, and the failure that replaces them."""

@@ -11,6 +11,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.runtime import Program
 from cluster.errors import UnknownSpace
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SPACE
@@ -129,6 +131,15 @@ class MetadataCache:
         if space == SYSTEM_SPACE:
             return self._system_code
         return self.space(space).code_for(key)
+
+    def suspends(self, program: Program | None) -> bool:
+        """Whether code may only replay history and carry documents forward (see `cluster.shard.apply.suspension`).
+
+        That holds for all code in an earlier format once the upgrade is finished, and at once for code that exposes data.
+        """
+        if program is None or not 0 < program.semantics < FORMAT:
+            return False
+        return program.semantics < self.current.format_min or program.has_exposures
 
     def may_read_exports(self, space: str, other: str) -> bool:
         """Whether documents of `other` may read the exports of `space` that have no `to=`.

@@ -58,6 +58,7 @@ NEXT_STEPS: Final = {
     "DOCUMENT_DELETED": "moot doc create SPACE/KEY creates the document again, in a new epoch",
     "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
+    "DOCUMENT_SUSPENDED": "deploy the source of the space with this release; moot space show lists failed upgrades",
     "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "see an example: moot space explain CODE",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, and --dry-run previews the patch",

@@ -178,13 +178,10 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
-    """Report spaces whose edition or copy of a base class has a privacy bug that their code may trigger."""
+    """Report the spaces whose code has the rules of an earlier release."""
     for space in dict.fromkeys(row["space"] for row in exposures):
-        first, *more = [row["what"] for row in exposures if row["space"] == space]
-        text = f"space {space} has privacy bugs from an older release: {first}" + (f" (and {len(more)} more)" if more else "")
-        remedy = (
-            f"see what a newer edition changes: moot space check {space}; then pin that edition and deploy again (SECURITY.md)"
-        )
+        text = f"space {space}: " + "; ".join(row["what"] for row in exposures if row["space"] == space)
+        remedy = "once all nodes are upgraded, run `moot node finish-upgrade`, which moves the code or says what to deploy"
         yield finding("warning", "privacy", text, remedy)
 
 

@@ -12,6 +12,7 @@ from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
 from cluster.node.system_document import SystemDocumentClient
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.node.admin.full_requests import full_request
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.world import World
@@ -30,9 +31,9 @@ class Admin:
     map_conflicts: the evidence that there are several shard maps.
     """
 
-    def __init__(self, nodes=1, shards=1):
+    def __init__(self, nodes=1, shards=1, protocol=PROTOCOL_VERSION_MAX):
         self.world = World(nodes=nodes, shards=shards, replication_factor=nodes, loader=lambda node: LOADER)
-        self.world.start()
+        self.world.start(protocol=protocol)
         leader = self.world.leader_of(SYSTEM_SHARD)
         self.node = [*self.world.others(leader), leader][0]
         self.core = self.node.core

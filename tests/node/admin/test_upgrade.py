@@ -12,18 +12,15 @@ from cluster.errors import InvalidRequest
 from cluster.node.admin.node_calls import NodeAnswer
 from cluster.node.admin.upgrade import finish_upgrade
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
-from tests.node.core.world import World
+from tests.node.admin.simulated_service import Admin
 
 
 @pytest.fixture
 def context():
     """The context of n1 in an upgraded cluster. `remote` has the routers' releases for each other node that responds."""
-    client = World(nodes=1, shards=1).start(protocol=PROTOCOL_VERSION_MIN)
+    admin = Admin(protocol=PROTOCOL_VERSION_MIN)
     versions, routers = {"n2": PROTOCOL_VERSION_MAX}, {"r1+0a": PROTOCOL_VERSION_MAX}
     remote = {"n2": {"r2": __version__}}
-
-    async def decide(channel, payload):
-        return msgspec.json.decode(client.decide(channel, **payload).payload)
 
     async def ask_node(operation, timeout_ms, node):
         if node not in remote:
@@ -32,11 +29,12 @@ def context():
         return SimpleNamespace(failure=None, payload=msgspec.msgpack.encode(NodeAnswer({"routers": rows})))
 
     return SimpleNamespace(
-        core=client.node.core,
+        core=admin.core,
+        code=admin.context.code,
         nodes=lambda: [SimpleNamespace(node=name) for name in ("n1", "n2")],
         versions=lambda: versions,
         router_versions=lambda: routers,
-        system_document=SimpleNamespace(decide=decide),
+        system_document=admin.context.system_document,
         ask_node=ask_node,
         remote=remote,
     )

@@ -32,7 +32,9 @@ class Leader:
         self.fanout = SimpleNamespace(visited={}, documents=set())
         self.space = SimpleNamespace(code_hash=b"code", deployments=2, lists=lambda code_hash: code_hash == b"listed")
         self.current = SimpleNamespace(held_alarms=HeldAlarms(), shard_map=SimpleNamespace(shards=range(3)))
-        self.metadata = SimpleNamespace(current=self.current, find_space=lambda name: self.space, unlisted=None)
+        self.metadata = SimpleNamespace(
+            current=self.current, find_space=lambda name: self.space, unlisted=None, suspends=lambda program: False
+        )
         self.elect()
 
     def elect(self):

@@ -62,7 +62,8 @@ class Leader:
     def __init__(self):
         self.documents, self.turn, self.closed, self.numbers = Documents(), ReadyBuilder(), set(), count(1)
         self.current, self.admitted, self.now_ms = SimpleNamespace(held_alarms=HeldAlarms()), True, 100_000
-        metadata, usage = SimpleNamespace(current=self.current), SimpleNamespace(closed=self.closed.__contains__)
+        metadata = SimpleNamespace(current=self.current, suspends=lambda program: False)
+        usage = SimpleNamespace(closed=self.closed.__contains__)
         self.task = Asks(
             self.documents,
             self.documents.damage,

@@ -766,7 +766,7 @@ def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, sem
     parts, files = ready(), Mock(**{f"{each}.side_effect": UploadLost(each) for each in ("check", "copy")})
     accept_any_payload(monkeypatch)
     monkeypatch.setattr(Batcher, "_files", files)
-    monkeypatch.setattr(TallyProgram, "semantics", semantics, raising=False)
+    monkeypatch.setattr(TallyProgram, "semantics", semantics)
     monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: payload)
     for function in "uploads_in", "files_of", "imports.uploads_of":
         monkeypatch.setattr(f"cluster.shard.proposals.batcher.{function}", list_files)

@@ -6,7 +6,7 @@ from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, ShardId, check_space
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest, FindPurgedResponse
-from cluster.node.admin.spaces.deployments import wait_until_known
+from cluster.node.admin.spaces.commits import wait_until_known
 from cluster.shard.archive.names import DAY_MS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.model.usage import ACCOUNTS

@@ -29,6 +29,7 @@ from cluster.node.core.clients.listings import check_may_list
 from cluster.node.core.clients.permits import Permit, Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
+from cluster.shard.apply.suspension import suspended_error
 from cluster.shard.reads.changes import PUBLIC
 from cluster.shard.reads.totals import PartialResult
 from cluster.shard.refusals import failure_for_clients
@@ -206,11 +207,14 @@ class Aggregates:
     def find(self, space: str, name: str) -> tuple[bytes, DeclaredAggregate, str]:
         """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.
 
-        Raises InvalidRequest, UnknownSpace or CodeMissing.
+        Raises InvalidRequest, UnknownSpace, DocumentSuspended or CodeMissing.
         """
         wanted, _, index = name.partition(".")
         code_hash = self._metadata.space(space).code_hash
-        aggregates = self._programs.get(code_hash).aggregates
+        program = self._programs.get(code_hash)
+        if self._metadata.suspends(program):
+            raise suspended_error(space)
+        aggregates = program.aggregates
         if wanted not in aggregates:
             raise InvalidRequest(f"{space} has no aggregate {wanted[:64]!r}; available: {', '.join(aggregates) or 'none'}")
         return code_hash, aggregates[wanted], index

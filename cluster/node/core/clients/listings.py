@@ -22,6 +22,7 @@ from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import Principal, ShardId
+from cluster.shard.apply.suspension import suspended_error
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import ShardMap
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -63,12 +64,15 @@ class Listing:
 
 
 def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: StatelessGates, space: str, caller: str) -> None:
-    """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises UnknownSpace or CodeMissing."""
+    """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises the errors of its code."""
     access = metadata.current.access
     who = Principal.parse(caller)
     if not access.secure or access.allows(who, Role.OWNER, space):
         return
-    if not gates.admits(programs.get(metadata.space(space).code_hash).lists_to, space, caller):
+    program = programs.get(metadata.space(space).code_hash)
+    if metadata.suspends(program):
+        raise suspended_error(space)
+    if not gates.admits(program.lists_to, space, caller):
         raise PermissionDenied(
             f"only owners and operators may list the documents of {space}; to allow others, add a @read.listing below the "
             "gate of its class. Whoever it admits (every user, with `listing = anyone`) sees all keys, and in feeds the public "

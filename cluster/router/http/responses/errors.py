@@ -40,6 +40,7 @@ STATUSES: Final[dict[type[errors.ClusterError], int]] = {
     errors.DocumentDeleted: NOT_FOUND_STATUS,
     errors.DocumentExists: 409,
     errors.DocumentFrozen: 503,
+    errors.DocumentSuspended: 503,
     errors.KeyReused: 422,
     errors.PositionRewound: 409,
     errors.HandlerRefused: 409,
@@ -69,6 +70,7 @@ NEXT: Final[dict[type[errors.ClusterError], str]] = {
     errors.LeaderOutOfReach: "retry on one of these nodes; for a write, use the same Idempotency-Key",
     errors.BalanceExhausted: "an operator must top up the balance of the space: `moot space fund`",
     errors.DocumentFrozen: "an operator must inspect and thaw the document",
+    errors.DocumentSuspended: "an owner must deploy the space again",
 }
 _STATUS_BY_REASON: Final = {error.reason: status for error, status in STATUSES.items()}
 _NEXT_BY_REASON: Final = {error.reason: text for error, text in NEXT.items()}

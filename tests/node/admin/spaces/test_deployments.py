@@ -9,7 +9,7 @@ from cluster.documents.stored_formats.rules import POLICY_RESOLUTION
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
-from cluster.node.admin.spaces import deployments
+from cluster.node.admin.spaces import commits
 from cluster.shard.storage.engine import Batch, Family
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import OPERATOR, Admin
@@ -156,9 +156,11 @@ async def test_an_exposure_is_listed_for_as_long_as_a_document_may_run_its_code(
     fixed = bundle.from_source(OVERRIDDEN, name="board", entry="board:Board")
     exposed = stored(fixed, POLICY_RESOLUTION - 1, pinned=False)
     exposure = {"space": "board", "what": "allow= of quote ignores the override of is_reader"}
-    for code, percent, exposures in [(exposed, 100, [exposure]), (fixed, 50, [exposure]), (fixed, 100, [])]:
-        await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent})
-        assert (await admin.call("ListSpaces", with_exposures=True))["exposures"] == exposures
+    rows = [{"space": "board", "what": "its code has the rules of release 0.3, and is suspended"}, exposure]
+    for code, percent, exposures in [(exposed, 100, rows), (fixed, 50, rows), (fixed, 100, [])]:
+        await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent}, as_stored=True)
+        listed = (await admin.call("ListSpaces", with_exposures=True))["exposures"]
+        assert [row for row in listed if row["space"] == "board"] == exposures
 
 
 async def test_exposures_are_listed_although_this_node_lacks_some_code():
@@ -176,8 +178,8 @@ async def test_a_policy_that_is_not_shared_with_the_space_is_reported():
 
 
 async def test_a_large_bundle_is_logged_in_chunks(monkeypatch):
-    monkeypatch.setattr(deployments, "WHOLE_BYTES_MAX", 1)
-    monkeypatch.setattr(deployments, "KNOWN_WAIT_MS", 0)  # simulated time stands still during that wait
+    monkeypatch.setattr(commits, "WHOLE_BYTES_MAX", 1)
+    monkeypatch.setattr(commits, "KNOWN_WAIT_MS", 0)  # simulated time stands still during that wait
     admin = Admin()
     await deploy(admin, NOTE)
     history = await admin.call("ReadHistory", document={"space": SYSTEM_SPACE, "key": SYSTEM_KEY})
