@@ -31,6 +31,7 @@ Raft and apply:
     local_time.py            cron alarms fire once per scheduled time when the clocks change
     endings.py               no document expires early
     files.py                 durability and garbage collection of large files
+    suspension.py            no handler of an earlier format runs after an upgrade is finished
     renames.py               renamed fields keep their values through deployments and rollbacks
     transfers.py             exports and imports keep every document and alarm exactly once
     equal_histories.py       replicas that report a complete history have the same rows

@@ -51,6 +51,11 @@ def failures_not_indexed(patch: Patch) -> None:
     patch.set(DocumentCache, "list_failing", lambda cache, after, limit: [])
 
 
+@mutant("a message to old code runs although the upgrade before it has failed", only("restamps"), checker="suspension")
+def old_code_serves(patch: Patch) -> None:
+    patch.set(Batcher, "_check_served", lambda batcher, live, operation: None)
+
+
 @mutant("a thawed document keeps the epoch in which it was frozen", only("thaws", faults=[faults.Divergence]), checker="thaws")
 def thaw_in_the_same_epoch(patch: Patch) -> None:
     def thaw(live: LiveDocument, run: Run) -> Outcome:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
 from chaos.sim.clients import UnaryCall
+from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ClusterError, StorageError, Unavailable
 from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.session.operations import Operation, Reply
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 CALLER: Final = f"tools@{NODE_AUTHORITY}"
 """A principal that has every role, also in a secure cluster."""
+_LOADER: Final = SimpleNamespace(load=lru_cache(64)(BundleLoader().load))
 
 
 async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, method: str, **fields: Any) -> Any:
@@ -47,9 +50,12 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         ask=ask,
         ask_batch=ask_batch,
         cluster_id=core.context.cluster_id.hex(),
+        nodes=list,
         versions=dict,
+        router_versions=dict,
+        loop=SimpleNamespace(wake=lambda: None),
         map_conflicts=list,
-        code=SimpleNamespace(run_long=run_long),
+        code=SimpleNamespace(run_long=run_long, loader=_LOADER),
         system_document=SystemDocumentClient(core, ask),
         read_archive=None if archive is None else read_archive,
         security=None,

@@ -59,6 +59,7 @@ from chaos.sim.power_cuts import CUT_OFF
 from chaos.sim.random_documents import RandomDocumentWorkload
 from chaos.sim.randomness import Streams
 from chaos.sim.renames import RENAMES
+from chaos.sim.restamps import RESTAMPS
 from chaos.sim.rollouts import Rollout, draw_rollouts
 from chaos.sim.store import ArchivePlan, draw_archive
 from chaos.sim.transfers import TRANSFERS
@@ -82,7 +83,6 @@ from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.placement.rules import PlacementRules
@@ -226,6 +226,7 @@ class Scenario:
     thaws: whether an operator thaws frozen documents.
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
+    restamps: whether an operator finishes the upgrade from an earlier release (`chaos.sim.restamps`).
     renames: whether an operator renames fields and rolls that back (`chaos.sim.renames`).
     help_desk: whether tickets use the policies of organizations (`chaos.sim.help_desk`).
     transfers: whether an operator exports a space and imports it (`chaos.sim.transfers`).
@@ -247,7 +248,6 @@ class Scenario:
     history_ms: the minimum age at which nodes delete history.
     authored: an author's chaos test, whose actors are then the clients.
     sites: whether the fault injection sites are enabled (`chaos.sim.buggify`).
-    protocol: the peer version that the new cluster requires. A lower one stands for an unfinished upgrade.
     bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
     aimed: faults that the steps of running mechanisms trigger (`chaos.sim.aimed`).
@@ -281,11 +281,11 @@ class Scenario:
     sites: bool = True
     erasures: bool = False
     uploads: bool = False
-    protocol: int = PROTOCOL_VERSION_MAX
     routers: int = 0
     work_counted: bool = False
     transfers: bool = False
     renames: bool = False
+    restamps: bool = False
     help_desk: bool = False
     flooded: bool = False
     broken_lanes: bool = False
@@ -434,6 +434,7 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
         scenario = replace(scenario, renames=streams.named("renames/whether").random() < RENAMES)
+        scenario = replace(scenario, restamps=streams.named("restamps/whether").random() < RESTAMPS)
         if streams.named("help desk/whether").random() < help_desk.SHARE:
             scenario = with_help_desk(scenario)
     if theme is not Theme.LEASES:

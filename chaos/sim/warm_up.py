@@ -11,11 +11,12 @@ from chaos.checkers.verdicts import ORGS, TICKETS
 from chaos.checkers.violation import Violation
 from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
-from chaos.sim import counted_work, overload, random_documents, renames, transfers, uploading, wasm_residue
+from chaos.sim import counted_work, overload, random_documents, renames, restamps, transfers, uploading, wasm_residue
 from chaos.sim.disasters import traffic
 from chaos.sim.privacy import spaces as privacy_spaces
 from chaos.sim.world import SPACES, World
 from cluster.foundation.session.operations import Kind, Reply
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from cluster.shard.model.usage import ACCOUNTS
 
 OPTIONAL_SPACES = (
@@ -23,6 +24,7 @@ OPTIONAL_SPACES = (
     *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS, ORGS, TICKETS),
     *transfers.SPACES,
     renames.SPACE,
+    restamps.SPACE,
 )
 """Deployed only if the scenario uses them. A focused run treats all spaces that way."""
 WARM_UP_MS = 30_000.0
@@ -33,7 +35,8 @@ def warm_up(world: World) -> None:
     for node in world.nodes.values():
         node.boot()
     shard_map = base64.b64encode(next(iter(world.nodes.values())).core.routing.map.encode()).decode()
-    steps = [("", Kind.CREATE, {"shard_map": shard_map, "protocol": world.scenario.protocol, **world.placement.registry()})]
+    protocol = PROTOCOL_VERSION_MIN if world.scenario.restamps else PROTOCOL_VERSION_MAX
+    steps = [("", Kind.CREATE, {"shard_map": shard_map, "protocol": protocol, **world.placement.registry()})]
     spaces = world.spaces = _spaces(world)
     steps += [
         ("deploy", Kind.SEND, {"space": name, "bundle": base64.b64encode(bundle).decode()}) for name, bundle in spaces.items()
@@ -80,6 +83,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {uploading.SPACE} if world.scenario.uploads else set()
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
+    asked |= {restamps.SPACE} if world.scenario.restamps else set()
     asked |= {renames.SPACE} if world.scenario.renames else set()
     asked |= {ORGS, TICKETS} if world.scenario.help_desk else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
