@@ -10,8 +10,9 @@ BREAKS: Final = {
     "`moot space check`": r"(cli moot|json moot !) space check\b.* was removed",
     "`moot node drop-indexes`": r"(cli|json) moot node drop-indexes\b.* was removed",
     "`moot secrets status --node-data`": r"cli moot secrets status lost --node-data=",
-    "the key `edition`": r"json moot .* lost \S*\.edition",
-    "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed",
-    "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed",
+    "the key `edition`": r"json moot .* lost \S*\.edition(\.\w+)?",
+    # The warning was all that `moot dev` printed for the observed document.
+    "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed|json moot dev .* lost \.printed",
+    "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed|cli moot .* lost --grpc-server=",
 }
 """The changelog's words for each break, and a regular expression for what `surface.breaks` reports about it."""

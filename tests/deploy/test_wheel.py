@@ -74,7 +74,7 @@ def test_the_wheel_has_every_file_of_the_packages_except_the_developer_tools(whe
         if not is_tool(path)
         if path.is_file() and not any(part == "__pycache__" or part.startswith(".") for part in path.relative_to(ROOT).parts)
     }
-    assert names == wanted | {f"moot/proto/cluster/v1/{name}.proto" for name in ("admin", "documents", "peer")}
+    assert names == wanted | {f"moot/proto/cluster/v1/{name}.proto" for name in ("admin", "documents")}
     assert "moot/py.typed" in names
 
 
