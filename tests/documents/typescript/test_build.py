@@ -86,12 +86,13 @@ def test_every_kind_of_part_and_value_passes_through_the_node(installed: Path) -
     assert list(club.state["members"]) == ["bob@acme", "ann@acme"]
     assert bob.view()["mine"] == {"title": "Openings", "tags": ["chess"], "at": None, "votes": {"bob@acme": 1}}
     assert ann.view()["price"] == "0"
-    eve = club.visitor("eve@acme").watch()
-    eve.present({"at": 3})
+    member, eve = bob.watch(), club.visitor("eve@acme").watch()
+    member.present({"at": 3})
+    eve.present({"at": 4})
     assert (list(screen.view["cursors"].values()), eve.view["cursors"]) == ([{"at": 3}], {})
     with pytest.raises(InvalidPayload, match="cursors"):
         screen.present({"at": "here"})
-    eve.close()
+    member.close()
     assert screen.view["cursors"] == {}
     assert "price" not in club.visitor("eve@acme").view()
     with pytest.raises(Exception, match="Only members do this") as refused:

@@ -33,7 +33,7 @@ export const Lines = desk.aggregate(line, { gate: m.anyone, measures: { own, pyt
 CLUB = """import * as m from "moot-client/document";
 export const club = m.document({
   gate: m.anyone,
-  state: { members: m.table(m.record("Member", { who: m.principal }), { key: "who" }) },
+  state: { members: m.table(m.record("Member", { who: m.principal }), "who") },
 });
 export const isMember = club.policy((doc, who) => doc.members.has(who));
 export const join = club.message({ run: (doc, ctx) => void doc.members.put({ who: ctx.sender }) });
