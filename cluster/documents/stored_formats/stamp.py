@@ -42,5 +42,5 @@ class Stamp:
 
     @property
     def is_strict(self) -> bool:
-        """Whether the findings of heuristics reject the code, instead of being warnings."""
+        """Whether the findings of heuristics reject the code."""
         return self.semantics == STRICT_HEURISTICS or (self.semantics >= HEURISTICS_NEED_MARKER and self.is_marked)

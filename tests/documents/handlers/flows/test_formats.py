@@ -127,13 +127,11 @@ def test_a_flow_fails_if_it_would_lose_a_change(body, error):
     assert error in result(body, FLOW_VARIABLES)
 
 
-def test_a_visible_lost_change_is_an_error_with_a_pin_and_a_warning_without():
+def test_a_visible_lost_change_is_an_error_only_in_strict_code():
     code = source("xs = []\nctx.start(self.add, xs)\nWAIT\nself.log = xs")
-    assert loaded(code, format=FLOWS).declaration.doubts == []
+    assert [loaded(code, format=format).semantics for format in (FLOWS, None)] == [FLOWS, 5]
     with pytest.raises(InvalidBundle, match="add changes its own copy of xs"):
         loaded(code, format=FLOW_VARIABLES)
-    (doubt,) = loaded(code, format=None).declaration.doubts
-    assert "add changes its own copy of xs" in doubt
 
 
 def test_a_branch_that_ends_at_once_cancels_only_the_other_branches():
