@@ -9,11 +9,12 @@ def stored(bundle, format, *, pinned=True):
 
 
 def simulate_stored(monkeypatch, format, *, pinned=True):
-    """Make the test kit deploy every class in a given format."""
-    from cluster.simulate import document
+    """Make the test kit deploy every class in a given format, to a cluster that has not finished its upgrade."""
+    from cluster.simulate import document, node
 
     def files_of(cls, current=document.files_of):
         files, root = current(cls)
         return stored(files, format, pinned=pinned), root
 
     monkeypatch.setattr(document, "files_of", files_of)
+    monkeypatch.setattr(node, "PROTOCOL_VERSION_MAX", 8)  # a later one suspends the code

@@ -45,7 +45,7 @@ async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_p
         bundles = [stored(from_source(SOURCE.format(each), name="note"), 5, pinned=False).encode() for each in (1, 2)]
         old, new = map(code_hash, bundles)
         for bundle in bundles:
-            await client.admin("DeploySpace", space="notes", bundle=bundle)
+            await client.admin("DeploySpace", space="notes", bundle=bundle, as_stored=True)
         assert not await reported()
         space, programs = node.core.metadata.space("notes"), node.core.programs
         for code in (old, new):
@@ -65,6 +65,7 @@ async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_p
         assert (await restore(1)).json == {"restored": []}
         assert not await reported()
         assert node.core.metadata.space("notes") == space
+        await client.admin("DeploySpace", space="notes", bundle=from_source(SOURCE.format(2), name="note").encode())
         await client.create("notes", "a")
 
 

@@ -31,7 +31,7 @@ def cart(source=PLAIN, static=()):
 
 
 async def deploy(admin, bundle, **fields):
-    return await admin.call("DeploySpace", space="cart", bundle=bundle.encode(), **fields)
+    return await admin.call("DeploySpace", space="cart", bundle=bundle.encode(), as_stored=bundle.semantics < FORMAT, **fields)
 
 
 async def check_consent(admin, bundle, places):
