@@ -57,5 +57,5 @@ def test_the_comparison_finds_a_planted_change(observe, tmp_path):
     shutil.copytree(ROOT / "cluster", tmp_path / "cluster", ignore=shutil.ignore_patterns("__pycache__", "node_modules"))
     context = tmp_path / "cluster/documents/handlers/context.py"
     context.write_text(context.read_text().replace("self.sender = invocation.sender", 'self.sender = Principal("x", "y")'))
-    scenarios = [each for each in generate(range(SEEDS_IN_CI)) if each.kind == "document"]
+    scenarios = [each for each in generate(range(SEEDS_IN_CI)) if each.kind == "chat"]
     assert list(differences(scenarios, observe(ROOT, scenarios), observe(tmp_path, scenarios)))
