@@ -31,7 +31,6 @@ EXCEPTIONS = {
     *("box.py", "deploy/moot.secrets", "shop/profiles.py", "tests/game.py"),  # the user's files
     *("deploy/worker.secrets", "deploy/worker-env.secrets"),  # the operator's files
     "cluster.audit",  # a logger
-    "cluster.py",  # a file of the wheel
 }
 
 FROM_ROOT = re.compile(r"(?<=[ `(\n])(?:chaos|cluster|deploy|docs|proto|tests)/[\w/.@-]*[\w/](?:::\w+)?")
