@@ -30,7 +30,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": b"", "files": [{"path": ACCOUNT.name, "content": ACCOUNT.read_bytes()}], "plan": None}
         await deployments.deploy_space(
-            context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code}
+            context, {"space": ACCOUNTS, "settings": {}, "hosts": [], "force": False, "check_only": False, **code}
         )
 
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}

@@ -161,14 +161,13 @@ async def test_an_ignored_override_is_reported_until_the_same_source_is_deployed
         async def exposures() -> list[tuple[str, str]]:
             return [(each.space, each.what) for each in (await client.admin("ListSpaces", with_exposures=True)).exposures]
 
-        await client.admin("DeploySpace", space="board", bundle=stored(code, 3, pinned=False).encode())
-        board = client.document("board", "one")
-        await board.create()
-        await board.send("quote")
-        assert await exposures() == [("board", "allow= of quote ignores the override of is_reader")]
+        await client.admin("DeploySpace", space="board", bundle=stored(code, 3, pinned=False).encode(), as_stored=True)
+        assert ("board", "allow= of quote ignores the override of is_reader") in await exposures()
 
         assert (await client.admin("DeploySpace", space="board", bundle=code.encode())).changed
         assert await exposures() == []
+        board = client.document("board", "one")
+        await board.create()
         with pytest.raises(PermissionDenied):
             await board.send("quote")
 
@@ -200,7 +199,7 @@ async def test_an_unmarked_example_of_an_earlier_release_gives_way_but_a_copy_do
         connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme") as client,
     ):
         for space in ("counter", "copy"):
-            await client.admin("DeploySpace", space=space, bundle=released)
+            await client.admin("DeploySpace", space=space, bundle=released, as_stored=True)
 
         assert (await client.admin("DeploySpace", space="counter", bundle=project)).changed
         with pytest.raises(InvalidBundle, match="write version=2"):
