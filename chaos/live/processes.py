@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -18,7 +17,7 @@ import psutil
 
 from chaos.live.pauses import Fault
 from cluster.client import connect
-from cluster.documents.deploy.bundle import FORMAT, from_path
+from cluster.documents.deploy.bundle import from_path
 from cluster.errors import ClusterError, CodeMissing
 from cluster.foundation.command_errors import CommandFailed
 from cluster.foundation.config import SHARDS_DEFAULT
@@ -294,9 +293,9 @@ class LiveCluster:
         proof = self._way.proof("" if self.local.secure else principal)
         return patient_client(addresses, proof, settings)
 
-    async def deploy(self, name: str, path: Path, format: int = FORMAT) -> None:
-        """Deploy a document type in the given bundle format, and wait until every running node knows it."""
-        await self.deploy_bundle(name, replace(from_path(path), format=format).encode())
+    async def deploy(self, name: str, path: Path) -> None:
+        """Deploy a document type, and wait until every running node knows it."""
+        await self.deploy_bundle(name, from_path(path).encode())
 
     async def deploy_bundle(self, name: str, bundle: bytes) -> None:
         """Like `deploy`, for an encoded bundle."""

@@ -10,9 +10,12 @@ import pytest
 
 from chaos.live.load import Load
 from chaos.live.processes import LiveCluster
+from cluster.documents.deploy.bundle import from_path
 from cluster.tools.local import launcher
 from cluster.tools.local.local_cluster import LocalNode
 from cluster.tools.status.status import overview_data
+from tests.stored_bundles import stored
+from tests.upgrade.record import samples_of
 
 CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
 """The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""
@@ -36,6 +39,11 @@ class MixedCluster(LiveCluster):
         for node in self.nodes:
             self.link(node)
             self.local.start(node)
+
+    async def deploy_as(self, version: str, name: str, path: Path, *, pinned: bool = True) -> None:
+        """Deploy a document type in the bundle format of a release."""
+        format = samples_of(version)["versions"]["bundle"]
+        await self.deploy_bundle(name, stored(from_path(path), format, pinned=pinned).encode())
 
     def errors(self, node: LocalNode) -> list[str]:
         """The errors that the node has logged, on whatever release it ran."""

@@ -13,7 +13,6 @@ from chaos.live.processes import LiveCluster, until
 from cluster.errors import ClusterError
 from tests.cli.terminal import called
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.record import samples_of
 from tests.upgrade.release import packed
 
 LAST_THAT_FORKS = [release for release in packed() if release.version == "0.7.0"]
@@ -100,7 +99,7 @@ async def test_the_exports_of_all_nodes_have_every_acknowledged_write(tmp_path, 
 
     try:
         await start(code)
-        await live.deploy("tally", tmp_path / "tally.py", format=samples_of(release.version)["versions"]["bundle"])
+        await live.deploy_as(release.version, "tally", tmp_path / "tally.py", pinned=False)
         acknowledged = set().union(*await asyncio.gather(*(write_through(live, node) for node in live.nodes)))
         too_old = await moot(live, "space", "export", "tally", "n1.jsonl", "--node", "n1")
         assert (too_old.code, "upgrade all nodes" in too_old.err) == (4, True)

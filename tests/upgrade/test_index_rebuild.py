@@ -18,7 +18,6 @@ from cluster.shard.storage.engine import Family
 from cluster.tools.local import launcher
 from tests.node.core.alarm_cluster import authored
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.record import samples_of
 from tests.upgrade.release import files, packed, peer_releases
 from tests.upgrade.searched_notes import MEMBER, SearchedNotes, is_indexed, keys_with, word_of
 
@@ -69,7 +68,7 @@ async def test_an_upgrade_that_waits_only_for_readiness_never_makes_a_builder_le
     live.code = code
     live.patch = monkeypatch
     async with live, live.client(principal=MEMBER) as client:
-        await live.deploy(SPACE, SOURCE, format=samples_of(release.version)["versions"]["bundle"])
+        await live.deploy_as(release.version, SPACE, SOURCE)
         notes = SearchedNotes(live, client, count=16)  # enough to leave notes in every shard
         await notes.create()
         await notes.change()

@@ -18,7 +18,6 @@ from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.rocks import RocksEngine
 from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of
-from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, peer_releases
 
 pytestmark = pytest.mark.slow
@@ -36,7 +35,7 @@ async def test_an_earlier_release_opens_a_store_with_named_code_and_truncated_hi
     (node,) = live.nodes
     store = live.local.data_path(node) / STORE
     async with live:
-        await live.deploy("ledger", LEDGER, format=samples_of(release.version)["versions"]["bundle"])
+        await live.deploy_as(release.version, "ledger", LEDGER)
         async with live.client() as client:
             await client.create("ledger", "first")
         named = {(await live.inspect(node, "ledger", "first")).code_hash, bytes(HASH_BYTES)}  # one is here, one is not

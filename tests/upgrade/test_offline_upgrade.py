@@ -10,7 +10,6 @@ from chaos.live.load import LEDGER
 from chaos.live.processes import until
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
-from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, earlier_releases, peer_releases
 
 pytestmark = pytest.mark.slow
@@ -35,7 +34,7 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
         return f"requires {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION_MAX}" in live.local.log_path(forgotten).read_text()
 
     async with live:
-        await live.deploy("ledger", LEDGER, format=samples_of(release.version)["versions"]["bundle"])
+        await live.deploy_as(release.version, "ledger", LEDGER, pinned=False)
         async with live.client() as client:
             await client.create("ledger", "first")
         await append(1)

@@ -64,12 +64,12 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
     """earlier: the release whose code is in `code`."""
     known = samples_of(earlier)["versions"]["bundle"]
     async with live:
-        await live.deploy("ledger", LEDGER, format=known)
-        await live.deploy("showcase", SHOWCASE, format=known)
+        await live.deploy_as(earlier, "ledger", LEDGER)
+        await live.deploy_as(earlier, "showcase", SHOWCASE)
         async with live.client(principal="ann@acme") as client, Load(live, KEYS, clients=2, in_flight=1) as load:
             notes = SearchedNotes(live, client) if known >= SEARCH_FORMAT else None
             if notes:
-                await live.deploy(seeding.SPACE, seeding.SOURCE, format=known)
+                await live.deploy_as(earlier, seeding.SPACE, seeding.SOURCE)
                 await notes.create()
             promised: list[int] = []
             reminding = asyncio.create_task(remind(client, "vitrine", promised))
@@ -111,7 +111,7 @@ async def test_a_cluster_in_three_regions_is_upgraded_under_load(tmp_path, relea
     live.code = code
     live.patch = monkeypatch
     async with Network(live.local, Random(1), Topology.parse("30,70,140")) as network, live:
-        await live.deploy("ledger", LEDGER, format=samples_of(release.version)["versions"]["bundle"])
+        await live.deploy_as(release.version, "ledger", LEDGER)
         async with Load(live, KEYS, clients=3, in_flight=8) as load:
             for upgraded, node in enumerate(live.nodes):
                 await until(partial(run_releases, live, [cluster.__version__] * upgraded, release.version), "the releases")
