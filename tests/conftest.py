@@ -173,3 +173,12 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     terminalreporter.section("time per suite")
     for suite, seconds in sorted(_seconds.items(), key=lambda pair: -pair[1]):
         terminalreporter.write_line(f"{suite:<28}{_counts[suite]:>6} tests {seconds:>8.1f} s {seconds / total:>6.0%}")
+
+
+@pytest.fixture
+def unfinished_upgrade() -> Iterator[None]:
+    """Make new clusters, real or simulated, require only the previous release, so that they serve code of earlier formats."""
+    from cluster.node.membership import required_version
+
+    with patch.object(required_version, "PROTOCOL_VERSION_MAX", required_version.PROTOCOL_VERSION_MIN):
+        yield

@@ -7,7 +7,7 @@ Invariants: a leader accepts no proposals during a transfer, and aborts the tran
 target that cannot catch up blocks the group no longer than that (trap 40). A TimeoutNow cannot be revoked:
 `lease.may_still_campaign` is true until the receiver has newer entries, which invalidate the message (trap 38).
 
-A target that cannot serve yet declines by sending a vote rejection. Earlier releases ignore it and abort on the timeout.
+A target that cannot serve yet declines by sending a vote rejection.
 """
 
 from __future__ import annotations

@@ -31,9 +31,7 @@ class HttpService:
         self, at: PortState, site: Site, dependencies: Dependencies, policy: Callable[[str], bytes], *, is_further: bool
     ) -> None:
         self._watches = SseWatches(at.backend, at.limits, at.unfinished)
-        edge = HttpEdge(
-            at.unary, at.identity, self._watches, dependencies.has_page, at.unfinished, at.webhooks, dependencies.code_keeps
-        )
+        edge = HttpEdge(at.unary, at.identity, self._watches, dependencies.has_page, at.unfinished, at.webhooks)
 
         guard = Guard(
             edge,

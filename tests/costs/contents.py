@@ -176,9 +176,8 @@ class Size(NamedTuple):
     links: int
 
 
-def deploy(world, space, source, entry="", format=None):
+def deploy(world, space, source, entry=""):
     code = from_source(source, entry=entry and f"document:{entry}")
-    code = code.pinned(format) if format else code
     return world.call("DeploySpace", space=space, bundle=code.encode())
 
 

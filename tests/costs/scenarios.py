@@ -3,7 +3,6 @@
 from dataclasses import replace
 from unittest.mock import patch
 
-from cluster.documents.stored_formats.rules import SHARED_POLICIES
 from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS
@@ -252,8 +251,8 @@ def read_link(world):
 
 
 def read_with_role(world):
-    deploy(world, "clubs", CLUB, "Club", SHARED_POLICIES)
-    deploy(world, "matches", CLUB, "Match", SHARED_POLICIES)
+    deploy(world, "clubs", CLUB, "Club")
+    deploy(world, "matches", CLUB, "Match")
     create(world, "club", 1, "clubs")
     create(world, "match", 1, "matches")
     world.restart()
@@ -292,7 +291,7 @@ def query_again(world):
 
 
 def search_first(world):
-    deploy(world, "notes", NOTE, format=6)
+    deploy(world, "notes", NOTE)
     create(world, "common", world.size.documents, "notes", text="tea")
     create(world, "rare", PAGE, "notes", text="tea cake")
     world.settle()
@@ -324,20 +323,20 @@ def find_in_short_steps(world, index, **query):
 
 
 def search_word_of_others(world):
-    deploy(world, "notes", OWNED, format=6)
+    deploy(world, "notes", OWNED)
     create(world, "mine", world.size.documents, "notes", text="tea", owner="alice@acme")
     create(world, "other", 2 * world.size.documents, "notes", text="cake", owner="bob@acme")
     assert find_in_short_steps(world, "mine", where={"text": "cake"}) == []
 
 
 def page_long_sort_value(world):
-    deploy(world, "notes", OWNED, format=6)
+    deploy(world, "notes", OWNED)
     create(world, "long", world.size.documents, "notes", text="x" * PLACE_BYTES_MAX, owner="alice@acme")
     assert [row["document"] for row in find_in_short_steps(world, "by_text")] == [f"long{each:03}" for each in range(PAGE)]
 
 
 def compare_live_searches(world):
-    deploy(world, "notes", NOTE, format=6)
+    deploy(world, "notes", NOTE)
     create(world, "first", 1, "notes", text="tea")
     client = world.client(world.leading.name)
     for number in range(world.size.documents):
@@ -352,7 +351,7 @@ def compare_live_searches(world):
 
 
 def add_groups(world):
-    deploy(world, "notes", GROUPED, format=6)
+    deploy(world, "notes", GROUPED)
     for number in range(world.size.documents):
         request(world, Kind.CREATE, f"note{number}", "", {"text": f"{number:03}"}, "notes")
     world.settle()

@@ -1,6 +1,5 @@
 """A document that stores words in every way that Moot offers."""
 
-# moot: edition = "0.7"
 from datetime import timedelta
 
 from moot import Aggregate, Blob, Command, Document, Identity, Principal, Record, Refused, anyone, field, measure, on, read

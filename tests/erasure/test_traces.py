@@ -16,7 +16,6 @@ from cluster.foundation.session.operations import Kind
 from cluster.node.admin.spaces.documents import DISKS_CLEAR_DAYS
 from cluster.node.core.files import reconciler
 from cluster.node.core.retention import purger
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.archive.names import BASES, DAY_MS, FILES, LOGS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.compaction import CompactionConfig
@@ -165,7 +164,6 @@ def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, folder, monk
 
     with closing(StoredWorld(folder / "original", archives, random.randbytes(16), seed=seed, **options)) as world:
         client = world.bootstrap()
-        world.tell_system("require", {"protocol": PROTOCOL_VERSION_MAX})
         for space in ("patients", "visitors"):
             client.deploy(space, BUNDLE)
         subjects = [Subject(random, world, space) for space in ("patients", "patients", "patients", "visitors")]

@@ -46,7 +46,7 @@ class Desk(Document, guests=True, on_missing="create"):
     def identified(self, ctx: Command, user: Identity) -> None:
         self.seen = user.email + ":" + ",".join(user.groups)
 """
-DESK = from_source(SOURCE).pinned(7).encode()
+DESK = from_source(SOURCE).encode()
 PROVIDER = auth0("https://127.0.0.1")  # never contacted, because the operator supplies its keys
 SELECTION = {"email_if": ["email_verified"], "groups_claim": "groups", "groups": ["leads", "desk-*"]}
 FORGED = {"email": "boss@example.org", "expires_ms": 2**42, "groups": ["leads"], "issued_ms": 1}
@@ -236,7 +236,6 @@ async def test_a_caller_names_its_claims_in_a_plain_cluster(tmp_path):
 
 async def test_a_page_names_its_claims_in_the_development_server(tmp_path):
     (tmp_path / "desk.py").write_text(SOURCE)
-    (tmp_path / "pyproject.toml").write_text('[tool.moot]\nedition = "0.7"\n')
     async with serving(tmp_path / "desk.py") as page:
         assert (await page.post("/api/send", {"as": "n1@node", "key": "a", "kind": "create"})).status == 200
         assert await identify_at(f"ws://127.0.0.1:{page.port}", "plain:ann@acme", {"groups": ["leads"]}) is None

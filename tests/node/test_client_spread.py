@@ -23,7 +23,7 @@ def status(name: str, clients: int | None = 0, state: State = State.ALIVE) -> No
 
 
 def test_clients_are_sent_to_live_staying_nodes_that_report_their_client_count() -> None:
-    """A node of an older release does not say it, nor does one that does not reach all leaders."""
+    """A node that does not reach all leaders reports none."""
     nodes = [
         status("n1", 900),
         status("n2", 5),

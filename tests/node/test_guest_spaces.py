@@ -7,14 +7,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.documents.deploy.bundle import FORMAT, Bundle
-from cluster.node.guest_spaces import GUEST_ACCESS, GuestSpaces
+from cluster.documents.deploy.bundle import Bundle
+from cluster.node.guest_spaces import GuestSpaces
 
 
-def examine(files: dict[str, bytes], bundle_format: int = FORMAT) -> tuple[bool, int]:
+def examine(files: dict[str, bytes]) -> tuple[bool, int]:
     """Return whether a space with these files admits guests, and the number of compilations. Compiled code admits them."""
     space = Mock(served_codes=[b"hash"])
-    metadata = Mock(current=Mock(spaces=(space,), bundle_format=bundle_format), find_space=lambda name: space)
+    metadata = Mock(current=Mock(spaces=(space,)), find_space=lambda name: space)
     programs = Mock(get=Mock(return_value=Mock(admits_guests=True)))
     bundle = Bundle("room", tuple(files.items())).encode()
     return GuestSpaces(metadata, programs, lambda code_hash: bundle).admits("room"), programs.get.call_count
@@ -43,8 +43,3 @@ def test_unusual_spellings_are_found_in_python(name: str) -> None:
 
 def test_python_without_the_option_is_not_compiled() -> None:
     assert examine({"room.py": 'TITLE = "guests of the café"'.encode(), "static/page.js": b"guests = []"}) == (False, 0)
-
-
-@pytest.mark.parametrize(("bundle_format", "admits"), [(GUEST_ACCESS - 1, False), (GUEST_ACCESS, True)])
-def test_no_space_admits_guests_before_the_cluster_has_their_format(bundle_format: int, admits: bool) -> None:
-    assert examine({"room.json": b'{"guests": true}'}, bundle_format) == (admits, 0)

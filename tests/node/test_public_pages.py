@@ -16,12 +16,12 @@ CLOSED = b"page = 1\nclass Kanban(Document):\n    page: str = ''\n"
 ONE = Deployment(b"closed", 1, "ann@staff", 0)
 
 
-def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
+def may_have(*deployments: Deployment) -> bool:
     space = space_of("kanban", deployments[0])
     for each in deployments[1:]:
         space = space.with_deployment(each)
     spaces: dict[str, Space] = {"kanban": space}
-    metadata: Any = SimpleNamespace(find_space=spaces.get, current=SimpleNamespace(bundle_format=bundle_format))
+    metadata: Any = SimpleNamespace(find_space=spaces.get)
     pages = PublicPages(metadata, {b"open": OPEN, b"manifest": MANIFEST, b"closed": CLOSED}.get)
     assert not pages.may_have("other")
     return pages.may_have("kanban")
@@ -42,8 +42,3 @@ def may_have(*deployments: Deployment, bundle_format: int = 3) -> bool:
 )
 def test_only_code_that_documents_can_run_counts(newer: tuple[Deployment, ...], found: bool) -> None:
     assert may_have(ONE, *newer) is found
-
-
-def test_nothing_is_public_while_older_nodes_may_be_asked() -> None:
-    """They would take the question for one about a document."""
-    assert not may_have(Deployment(b"open", 1, "", 0), bundle_format=2)

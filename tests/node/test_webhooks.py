@@ -8,14 +8,12 @@ import logging
 import ssl
 import time
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from chaos.documents import payee
 from cluster.client import connect
-from cluster.documents.deploy.bundle import from_source
 from cluster.documents.http.webhooks import webhook_sender
 from cluster.errors import InvalidName, PermissionDenied
 from cluster.foundation.security.router_credential import RouterCredential
@@ -72,23 +70,6 @@ async def test_deliveries_run_once_and_the_secret_is_stored_nowhere(tmp_path: Pa
             assert (await operator.read("payee", "main")).value == {"ran": ["evt_1", "evt_2"]}
         stored = b"".join(each.read_bytes() for each in (tmp_path / "n1").rglob("*") if each.is_file()) + caplog.text.encode()
     assert [text.encode() in stored for text in ("evt_2", OLD[6:], NEW[6:], "v1=00")] == [True, False, False, False]
-
-
-async def test_a_member_and_a_router_leave_the_path_to_older_code(tmp_path: Path) -> None:
-    older = replace(from_source(CODE[0]["content"].decode().replace('webhook("', 'http("/-webhook/')), format=3)
-    async with a_cluster(tmp_path) as (node, join):
-        member = f"127.0.0.1:{node.config.client_port}"
-        async with connect(member, principal="ann@acme") as client:
-            await client.admin("DeploySpace", space="payee", bundle=older.encode())
-            async with a_router(join) as (_, router):
-                for address in (member, router):
-                    browser = Server(int(address.rpartition(":")[2]))
-                    for _ in range(200):  # the router may still be fetching the code
-                        answer = await browser.post(f"{PATH}?as=pay@acme", BODY)
-                        if answer.status != 503:
-                            break
-                        await asyncio.sleep(0.05)
-                    assert answer.status == 204
 
 
 @pytest.mark.parametrize(("kind", "channel"), [(Kind.READ, "-http"), (Kind.WATCH, ""), (Kind.SEND, "paid")])

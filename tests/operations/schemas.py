@@ -23,7 +23,7 @@ CONTAINERS = {
 }
 """For each container of records: its type, its options, and the code that adds and finds a record."""
 
-SOURCE = """# moot: edition = "0.7"
+SOURCE = """
 from moot import Command, Document, Principal, Record, Refused, Table, field, on, read
 
 ROWS = {rows}

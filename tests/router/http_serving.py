@@ -14,12 +14,10 @@ from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import ClusterError
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.node.core.clients.reserved_paths import ReservedPaths
 from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.backend import Deliver
 from cluster.router.http_server import HttpGateway
 from cluster.router.limits import Limits
-from cluster.router.sessions.session import Dependencies
 from cluster.simulate.node import SimulatedNode
 from tests.leaks.check import running
 
@@ -179,7 +177,6 @@ class Browser:
 async def browsing(limits: Limits | None = None, webhooks: WebhookSecrets | None = None) -> AsyncIterator[Browser]:
     """A running edge, and who browses it."""
     backend = MemoryBackend()
-    known = Dependencies(code_keeps=ReservedPaths(backend.node.core.metadata, backend.node.core.code.bundles.get).code_keeps)
-    gateway = HttpGateway(backend, limits=limits, dependencies=lambda: known, webhooks=webhooks)
+    gateway = HttpGateway(backend, limits=limits, webhooks=webhooks)
     async with running(gateway) as port:
         yield Browser(port, backend)

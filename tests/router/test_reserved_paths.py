@@ -1,20 +1,18 @@
-"""Tests that the gateway reserves a path only for the bundle formats that reject handlers at it."""
+"""Tests that the gateway serves its reserved paths, and that only stored code may have a handler at one."""
 
 from __future__ import annotations
 
-import base64
 import hmac
-from dataclasses import replace
 
 import pytest
 
 from cluster.documents.declaration.routes import RESERVED
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, from_source
-from cluster.errors import CodeMissing, InvalidBundle
-from cluster.foundation.session.operations import Kind
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.errors import InvalidBundle
 from cluster.router.auth.webhook_secrets import WebhookSecrets
-from cluster.router.http.app import RULES
 from tests.router.http_serving import Browser, browsing
+from tests.stored_bundles import stored
 
 SERVED = {
     "static": (1, "GET", "/static/orders"),
@@ -47,7 +45,7 @@ def shop(format: int, method: str, path: str, parameters: str = "") -> Bundle:
     """Code whose only handler responds with the bundle format."""
     decorator, caller = ("read.http", "who: Principal") if method == "GET" else ("on.http", "ctx: Command")
     source = SHOP.format(version=format, decorator=decorator, path=path, caller=caller, parameters=parameters)
-    return replace(from_source(source), format=format)
+    return stored(from_source(source), format, pinned=format > 5)
 
 
 def open_shop(browser: Browser, code: Bundle, *keys: str) -> None:
@@ -68,72 +66,27 @@ def secrets(tmp_path) -> WebhookSecrets:
     return WebhookSecrets(str(tmp_path / "secrets.toml"))
 
 
-@pytest.mark.parametrize("format", range(FORMAT_MIN, FORMAT + 1))
-@pytest.mark.parametrize("name", RESERVED)
-async def test_a_handler_is_either_reachable_or_rejected(name: str, format: int) -> None:
+@pytest.mark.parametrize("name", sorted(RESERVED.keys() - {"-webhook"}))
+def test_a_handler_is_rejected_from_the_format_that_reserves_its_path(name: str) -> None:
     since, method, path = SERVED[name]
-    async with browsing() as browser:
-        if format >= since and name != "-webhook":
-            with pytest.raises(InvalidBundle, match="is reserved"):
-                open_shop(browser, shop(format, method, path))
-            return
-        open_shop(browser, shop(format, method, path), "a")
-        for accept in ("*/*", "text/event-stream"):
-            answer = await browser.request(method, f"/shop/a{path}", headers={"accept": accept})
-            assert answer.body == b"%d" % format if format < since else answer.status == 401
+    for format in range(FORMAT_MIN, since):
+        BundleLoader().load(shop(format, method, path).encode())
+    for format in range(since, FORMAT + 1):
+        with pytest.raises(InvalidBundle, match="is reserved"):
+            BundleLoader().load(shop(format, method, path).encode())
 
 
-async def test_older_code_without_such_a_handler_keeps_the_services_of_the_gateway() -> None:
+@pytest.mark.usefixtures("unfinished_upgrade")
+async def test_the_gateway_serves_a_path_although_stored_code_has_a_handler_at_it() -> None:
     async with browsing() as browser:
-        open_shop(browser, shop(1, "POST", "/{name}", ", name: str"), "a")
+        open_shop(browser, shop(1, "POST", "/-token"), "a")
         assert (await browser.post("/shop/a/-token")).body == b"plain:alice@acme"
 
 
-async def test_a_handler_at_the_path_of_uploads_keeps_the_limit_on_bodies() -> None:
-    async with browsing() as browser:
-        open_shop(browser, shop(2, "POST", "/files/-upload"), "a")
-        assert (await browser.post("/shop/a/files/-upload", b"x" * RULES.body_bytes_max)).json == 2
-        assert (await browser.post("/shop/a/files/-upload", b"x" * (RULES.body_bytes_max + 1))).status == 413
-
-
-async def test_path_parameters_of_older_code_match_the_path_of_webhooks() -> None:
-    async with browsing() as browser:
-        open_shop(browser, shop(3, "POST", "/{kind}/{name}", ", kind: str, name: str"), "a")
-        assert await outcome(browser, "a") == "format 3"
-        assert await outcome(browser, "a", {"moot-principal": "", **SIGNED}) == "401"
-
-
-async def test_each_document_of_a_rollout_follows_its_own_code(secrets: WebhookSecrets) -> None:
+@pytest.mark.usefixtures("unfinished_upgrade")
+async def test_a_webhook_needs_its_signature_in_every_format(secrets: WebhookSecrets) -> None:
     async with browsing(webhooks=secrets) as browser:
-        open_shop(browser, shop(3, "POST", WEBHOOK), "old", "new")
-        code = base64.b64encode(shop(4, "POST", WEBHOOK).encode()).decode()
-        browser.backend.node.operate(Kind.SEND, "deploy", {"space": "shop", "bundle": code, "plan": {"keys": ["new"]}})
-        assert [await outcome(browser, "old"), await outcome(browser, "old", SIGNED)] == ["format 3", "format 3"]
-        assert [await outcome(browser, "new"), await outcome(browser, "new", SIGNED)] == ["401", "format 4"]
-
-
-async def test_documents_that_keep_their_code_after_a_rollback_keep_their_webhooks(secrets: WebhookSecrets) -> None:
-    async with browsing(webhooks=secrets) as browser:
-        open_shop(browser, shop(3, "POST", "/orders"))
-        open_shop(browser, shop(4, "POST", WEBHOOK), "a")
-        browser.backend.node.operate(Kind.SEND, "rollback", {"space": "shop", "returns": False})
-        assert [await outcome(browser, "a"), await outcome(browser, "a", SIGNED)] == ["401", "format 4"]
-
-
-async def test_a_gateway_with_stale_metadata_lets_no_request_skip_the_signature(secrets: WebhookSecrets, monkeypatch) -> None:
-    monkeypatch.setattr("cluster.node.core.clients.reserved_paths.ReservedPaths.code_keeps", lambda *_: True)
-    async with browsing(webhooks=secrets) as browser:
-        open_shop(browser, shop(4, "POST", WEBHOOK), "a")
-        assert await outcome(browser, "a", {"ce-id": "1"}) == "403"
-        assert await outcome(browser, "a", {"ce-id": "1", "moot-principal": "webhook:shop/orders@moot"}) == "401"
-
-
-async def test_a_gateway_without_the_code_delivers_only_signed_requests(secrets: WebhookSecrets, monkeypatch) -> None:
-    def code_keeps(*_: object) -> bool:
-        raise CodeMissing("it is being fetched")
-
-    monkeypatch.setattr("cluster.node.core.clients.reserved_paths.ReservedPaths.code_keeps", code_keeps)
-    async with browsing(webhooks=secrets) as browser:
-        open_shop(browser, shop(4, "POST", WEBHOOK), "a")
-        assert [await outcome(browser, "a"), await outcome(browser, "a", SIGNED)] == ["401", "format 4"]
-        assert (await browser.post("/shop/a/-webhook/without-a-secret")).status == 503
+        open_shop(browser, shop(3, "POST", WEBHOOK), "a")
+        assert await outcome(browser, "a") == "401"
+        open_shop(browser, shop(FORMAT, "POST", WEBHOOK))
+        assert [await outcome(browser, "a"), await outcome(browser, "a", SIGNED)] == ["401", f"format {FORMAT}"]

@@ -6,8 +6,6 @@ treats the peer as unreachable, so a leader without a quorum steps down, and gat
 
 A member forgets a router when it redials, and with it that a connection has stalled. It therefore tests every new link to a
 router, and keeps a blocked one for as long as it would between redials.
-
-A peer of a release before 0.8 sends no receipts. Its connections are replaced only if heartbeats stop.
 """
 
 from __future__ import annotations

@@ -106,7 +106,7 @@ async def probe(host: str, port: int, introduction: Introduction, shown: JoinCre
 
 def make_probe(introduction: Introduction, claim: NameClaim | None, settings: InitialSettings | None = None) -> Introduction:
     """Return a variant of an introduction that registers nothing and fetches nothing."""
-    return msgspec.structs.replace(introduction, starting=True, claim=claim, settings=settings, probe=True)
+    return msgspec.structs.replace(introduction, claim=claim, settings=settings, probe=True)
 
 
 def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms: int) -> Introduction:

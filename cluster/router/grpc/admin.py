@@ -29,7 +29,7 @@ from cluster.v1 import admin_pb2
 _DESCRIPTOR: Final = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
 SERVICE: Final = _DESCRIPTOR.full_name
 NODE_METADATA: Final = "moot-node"
-"""The metadata key that routes a call to a node that the caller cannot reach directly. Releases up to 0.1.0 ignore it."""
+"""The metadata key that routes a call to a node that the caller cannot reach directly."""
 PIECE: Final = 1_000
 """How many rows of a response are converted per event-loop iteration."""
 REQUEST_BYTES_MAX: Final = dict.fromkeys(("AppendArchived", "InstallArchived", "RestoreDocument"), 48 * 1024 * 1024)

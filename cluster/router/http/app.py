@@ -12,8 +12,6 @@
     OPTIONS                          the CloudEvents webhook handshake
     POST, PUT, PATCH, DELETE         a message to an @on.http handler, executed exactly once if it has an Idempotency-Key
 
-Code from before a name was reserved keeps its own handlers at that name (`cluster.node.core.clients.reserved_paths`).
-
 The key is one percent-encoded path segment. In a plain cluster, the `moot-principal` header or `?as=` names the principal.
 Handlers see neither, and a page's subresources are requested as the page's principal. In a secure cluster only the
 `authorization` header counts, and a caller without it is `anyone@public` in spaces that allow anonymous access. The parts of
@@ -34,7 +32,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 import msgspec
 
-from cluster.documents.declaration.routes import ADD, AGGREGATE, BLOB, TOKEN, UPLOAD, WATCH, WEBHOOK
+from cluster.documents.declaration.routes import ADD, AGGREGATE, BLOB, TOKEN, WATCH
 from cluster.documents.http.conditions import has_content
 from cluster.documents.http.requests import (
     REQUEST_BODY_BYTES_MAX,
@@ -50,7 +48,6 @@ from cluster.documents.state.values.media_types import inline_type
 from cluster.documents.views.indexes import IndexQuery
 from cluster.errors import (
     ClusterError,
-    CodeMissing,
     DocumentFrozen,
     DocumentSuspended,
     InvalidName,
@@ -161,7 +158,6 @@ class HttpEdge:
         has_page: Callable[[str], bool] = lambda space: False,
         unfinished: RequestBudget | None = None,
         webhooks: WebhookSecrets | None = None,
-        code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False,
     ) -> None:
         self._calls = calls
         self._files = HttpFiles(calls, unfinished or RequestBudget())
@@ -170,7 +166,6 @@ class HttpEdge:
         self._webhooks = webhooks or WebhookSecrets()
         self._identity = identity
         self._has_page = has_page
-        self._code_keeps = code_keeps
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request. The guard has read its body."""
@@ -194,22 +189,9 @@ class HttpEdge:
 
         await send_whole(send, status, headers, body)
 
-    def _serves(self, space: str, key: str, name: str) -> bool:
-        """Whether the gateway serves a reserved name for a document. It does while the document's code is unknown."""
-        try:
-            return not self._code_keeps(space, key, name)
-        except CodeMissing:
-            return True
-
     def is_upload(self, scope: Scope) -> bool:
         """Whether a request is an upload, whose body this application reads and limits itself."""
-        if scope["method"] not in ("POST", "PUT") or not scope["path"].endswith(UPLOAD_PATH):
-            return False
-        try:
-            space, key, _ = _split_path(scope["raw_path"])
-        except ClusterError:
-            return True  # `_upload` reports the error
-        return self._serves(space, key, UPLOAD)
+        return scope["method"] in ("POST", "PUT") and scope["path"].endswith(UPLOAD_PATH)
 
     def body_limit(self, scope: Scope) -> int:
         """The size limit of the webhook that a request addresses, or 0."""
@@ -253,12 +235,12 @@ class HttpEdge:
             return False
 
         try:
-            space, key, path = _split_path(scope["raw_path"])
+            space, _, path = _split_path(scope["raw_path"])
             query = _query(scope["query_string"])
             headers = _headers(scope["headers"])
         except ClusterError:
             return False  # the handler reports the error later
-        if webhook_in(scope["method"], path) and self._serves(space, key, WEBHOOK):
+        if webhook_in(scope["method"], path):
             return False  # the signature covers the body, which has not been read yet
 
         try:
@@ -307,9 +289,9 @@ class HttpEdge:
             raise InvalidRequest("this path accepts only WebSockets: a proxy must forward `Upgrade` and `Connection`")
         query = _query(scope["query_string"])
         space, key, path = _split_path(raw_path)
-        if (webhook := webhook_in(method, path)) and self._serves(space, key, WEBHOOK):
+        if webhook := webhook_in(method, path):
             return (yield from self._webhook(scope, DocumentId(space, key), webhook, headers, body))
-        asks_for_token = method == "POST" and path == TOKEN_PATH and self._serves(space, key, TOKEN)
+        asks_for_token = method == "POST" and path == TOKEN_PATH
         if asks_for_token and isinstance(self._identity, TokenIdentity):
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
@@ -334,7 +316,7 @@ class HttpEdge:
         if by_referer and method == "GET" and headers.get("sec-fetch-dest") in LOADS_OTHERS:
             own = [scope["query_string"]] if scope["query_string"] else []
             return redirect(raw_path, b"&".join([*own, b"as=" + quote(principal).encode()]))
-        if method in ("GET", "HEAD") and path.startswith(AGGREGATE_PATH) and self._serves(space, key, AGGREGATE):
+        if method in ("GET", "HEAD") and path.startswith(AGGREGATE_PATH):
             found: Outcome = yield _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
             return (
                 error_answer(found, accept)
@@ -346,7 +328,7 @@ class HttpEdge:
             if isinstance(blob, Failure):
                 return error_answer(NOT_FOUND if blob.reason in HIDDEN else blob, accept)
             return _blob_answer(DocumentId(space, key), hash, blob, method, headers)
-        if method == "POST" and path.startswith(ADD_PATH) and self._serves(space, key, ADD):
+        if method == "POST" and path.startswith(ADD_PATH):
             if _idempotency_key(headers):
                 raise InvalidRequest("tally increments are not deduplicated: omit the Idempotency-Key")
             return (yield from self._add(add_operation(space, key, path[len(ADD_PATH) :], _amount(query), principal)))
@@ -376,8 +358,6 @@ class HttpEdge:
         try:
             operation = verified_operation(self._webhooks, document, name, headers, body, time.time())
         except Unauthenticated as error:
-            if error.details["webhook"] == "unknown":
-                self._code_keeps(*document, WEBHOOK)  # raises CodeMissing, so that the caller of an older handler retries
             audit.failed_proof(client_of(scope)[0], "webhook", error.details["webhook"])
             raise
         outcome: Outcome = yield operation
@@ -414,7 +394,7 @@ class HttpEdge:
         """
         space, key, path = _split_path(scope["raw_path"])
         is_query = path is not None and path.startswith(AGGREGATE_PATH)
-        if (path != WATCH_PATH and not is_query) or not self._serves(space, key, AGGREGATE if is_query else WATCH):
+        if path != WATCH_PATH and not is_query:
             return False
 
         query = _query(scope["query_string"])

@@ -306,9 +306,8 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
     through: no checkpoint includes a later entry than this.
     records: pairs of stored name and encoded checkpoint.
     end: in the last chunk, an encoded `SnapshotEnd`, which makes the receiver switch to the snapshot. Empty in other chunks.
-    interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted. Releases before 0.3 send no
-    value, which reads as 0.
-    doubted: whether some checkpoints may have diverged. Releases before 0.3 send this flag only in `SnapshotEnd`.
+    interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted.
+    doubted: whether some checkpoints may have diverged.
     """
 
     shard: ShardId
@@ -363,8 +362,8 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     through: the last name that the sender has read.
     ended: whether no rows follow.
     refused: whether the sender is missing this history too, so that the receiver must ask another replica.
-    last: copied from the request, or 0 if the sender runs release 0.1.0.
-    end: the end of the hash range of the sender's shard, or 0 if the sender runs release 0.1.0.
+    last: copied from the request.
+    end: the end of the hash range of the sender's shard, or 0 in a refusal or an interim response.
     later: whether the sender will have rows to send later. If `refused` is also set, the sender is still receiving or handing
     over history after a split. If `refused` is not set, the sender's rate limit is delaying the rows, and this chunk is only an
     interim response.

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from cluster.shard.persistence.cache import DocumentCache
 
 UNKNOWN: Final = Cause(-1, 0, 0)
-"""The placeholder for a cause that a node on release 0.3 or earlier did not report."""
+"""The placeholder for a cause that no response has reported, or that an entry from release 0.3 or earlier lacks."""
 
 NO_CAUSE: Final = Cause(0, 0, 0)
 """The cause of a response that depends on no log entry. Every cut includes it."""

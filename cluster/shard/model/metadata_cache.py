@@ -20,7 +20,6 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedComman
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.unlisted_code import UnlistedCode
-from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.model.settings import SettingsIndex
 from cluster.shard.model.usage import Usage
 
@@ -60,11 +59,6 @@ class MetadataCache:
         """Isolated commands by shard and log index, then by offset."""
         self._owners: dict[str, frozenset[str]] = {}
         """The owners of each space that has any."""
-
-    @property
-    def semantics(self) -> int:
-        """The log version for new entries."""
-        return SEMANTICS
 
     @property
     def codes(self) -> frozenset[bytes]:

@@ -139,7 +139,7 @@ class Latencies:
         if len(live) < majority or not all(self._view.round_trips_ms.get(voter) for voter in live):
             return None
         if not any(self.is_far(voter, gateway) for voter in live):
-            return None  # a gateway of a release before 0.8 appears to be near everything
+            return None  # a gateway whose round trips are not measured yet appears to be near everything
 
         waits_ms = []
         for voter in live:

@@ -51,7 +51,6 @@ class Viewer:
     presence: the revision of the presence values that the viewer has, or -1 if the viewer is not allowed to see presence.
     rights: the document instance's `rights_revision` at the last delta, or -1 if a different instance of the document produced
     that delta.
-    supports_groups: whether the viewer's node supports watch groups.
     late: whether the viewer has been skipped for lack of credit since its last delta, without a check of the gate.
     watch_group: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and
     `credit_bytes` does not reflect the data sent to the group.
@@ -72,7 +71,6 @@ class Viewer:
     held_version: int = 0
     presence: int = -1
     rights: int = -1
-    supports_groups: bool = False
     watch_group: WatchGroup | None = None
     late: bool = False
     session: bytes = b""

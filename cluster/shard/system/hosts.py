@@ -19,8 +19,6 @@ from cluster.foundation.access import AccessChange
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import Reason, append_change
 
-SINCE_SEMANTICS: Final = 4
-"""The first log version with host names."""
 SPACE_HOSTS_MAX: Final = 16
 NAME_CHARACTERS_MAX: Final = 253
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"

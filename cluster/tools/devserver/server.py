@@ -254,7 +254,6 @@ class DevelopmentServer:
             watches,
             lambda space: True,
             webhooks=self._webhooks,
-            code_keeps=self._node.code_keeps,
         )
         guard = Guard(edge, site, RULES, self._node.page_policy, is_streamed=edge.is_upload, body_limit=edge.body_limit)
         files = ClientFiles(guard, site)

@@ -129,7 +129,6 @@ def test_an_archive_is_sound_after_each_object_that_is_deleted(written: Written,
 def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("cluster.node.core.retention.purger.ROUND_MS", 200.0)
     world, store, client = started(ArchiveConfig(every_ms=200, base_every_ms=500), cluster_id=bytes.fromhex(CLUSTER))
-    world.tell_system("require", {"protocol": 4})
     gone, reused = DocumentId("tally", "private-key"), "reused"
     client.create(gone.key, reused)
     for key in (gone.key, reused):

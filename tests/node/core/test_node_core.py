@@ -11,6 +11,7 @@ from cluster.raft.config import RaftConfig
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.placement.move import Action
+from cluster.shard.proposals import batcher
 from cluster.shard.storage.engine import Batch, Family
 from tests.node.core.tally import session_id
 from tests.node.core.world import SimulatedNode, World, failure_of, tallies
@@ -158,7 +159,7 @@ def test_a_replica_with_a_corrupt_record_is_reinstalled_from_its_leader_and_keep
 
 
 def test_a_full_disk_rejects_commands_but_still_serves_reads() -> None:
-    world, client = tallies("a")
+    world, client = tallies("a", "b")
     for node in world.nodes.values():
         node.core.clients.routes.storage_full = "full"
     refused = failure_of(client.call(Kind.SEND, "a", "add", {"amount": 1}))
@@ -167,8 +168,7 @@ def test_a_full_disk_rejects_commands_but_still_serves_reads() -> None:
     assert refused.retry_after_ms > 0
     assert client.insist(Kind.READ, "a").failure is None
     order = msgspec.json.encode(EraseOrder("the disks are full"))
-    erased = failure_of(client.call(Kind.ERASE, "a", "", order))
-    assert "nodes of release 0.1" in erased.message, "it makes room, so it is refused for other reasons alone"
+    assert client.insist(Kind.ERASE, "b", "", order).failure is None, "an erasure makes room"
     for node in world.nodes.values():
         node.core.clients.routes.storage_full = ""
     assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).index == 2
@@ -335,7 +335,8 @@ def test_listing_pages_through_all_shards() -> None:
     assert sorted(found) == sorted(keys - {"key-07"})
 
 
-def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None:
+def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated(monkeypatch) -> None:
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
     world, client = tallies(*"abcdef", shards=2)
     routing = world.nodes[NodeId("n1")].core.routing
     shard = routing.shard_of("tally", "a")
@@ -361,8 +362,9 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated() -> None
 
 
 @pytest.mark.slow
-def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position() -> None:
+def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position(monkeypatch) -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
     world, _ = tallies("a", shards=1)
     shard = world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a")
     leader = world.leader("a")
@@ -424,7 +426,8 @@ def test_commands_are_batched_while_the_previous_entry_is_in_flight() -> None:
     assert replica.raft.last_index - first <= 3
 
 
-def test_a_replica_that_had_passed_an_isolated_command_is_rebuilt_from_one_that_had_not() -> None:
+def test_a_replica_that_had_passed_an_isolated_command_is_rebuilt_from_one_that_had_not(monkeypatch) -> None:
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
     world, client = tallies("a", shards=1)
     ahead = next(node for node in world.nodes.values() if node is not world.leader("a"))
     index = world.leader("a").core.replicas[ShardId(1)].raft.last_index + 1

@@ -211,7 +211,6 @@ def test_eviction_stays_sliced_although_a_loaded_document_overruns_the_budget(mo
 
 def test_the_checkpoint_of_a_paused_upgrade_is_encoded_in_slices(monkeypatch):
     world, client = authored("rows", ROWS, nodes=1, shards=1)
-    client.decide("require", protocol=4)
     client.result(Kind.CREATE, "a", space="rows")
     client.result(Kind.SEND, "a", "fill", space="rows")
     cache = replica_of(world.leader_of(SHARD)).cache

@@ -85,7 +85,6 @@ class Books:
         self.holding = False
         self.runs = 0
         self.world, self.writer = authored(SPACE, source, nodes=nodes, shards=1)
-        self.writer.decide("require", protocol=4)
         for key in "ab":
             self.writer.result(Kind.CREATE, key, space=SPACE)
             self.add(key, 1)

@@ -108,7 +108,6 @@ def parked_document(*size):
             raise Runaway("time", "tally.py:7", "while True:")
 
     cluster = Cluster(*size, checkpoints=False, loader=lambda node: TallyLoader(run_away))
-    cluster.client.decide("require", protocol=4)
     cluster.world.run(500)
     cluster.send()
 

@@ -25,7 +25,7 @@ from cluster.node.core.assembly import CoreDependencies, open_core
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
+from cluster.node.membership.required_version import initial_requirement
 from cluster.raft.config import RaftConfig
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.map import nodes as registry
@@ -476,17 +476,17 @@ class World:
                 return False
         return True
 
-    def start(self, *keys: str, protocol: int = PROTOCOL_VERSION_MAX) -> Client:
+    def start(self, *keys: str, protocol: int = 0) -> Client:
         """Elect leaders, create the system document, deploy the tally and create these. Returns a client at n1."""
         client = self.bootstrap(protocol)
         client.deploy("tally", BUNDLE)
         client.create(*keys)
         return client
 
-    def bootstrap(self, protocol: int = PROTOCOL_VERSION_MAX) -> Client:
+    def bootstrap(self, protocol: int = 0) -> Client:
         """Elect leaders, and create the system document. Returns a client at n1.
 
-        protocol: the peer version that the cluster requires. A lower one stands for an unfinished upgrade.
+        protocol: the peer version that the cluster requires, if not that of a new cluster.
         """
         self.run_until(self.settled)
         client = self.client("n1")
@@ -494,7 +494,7 @@ class World:
             "shard_map": base64.b64encode(self.nodes[NodeId("n1")].core.routing.map.encode()).decode(),
             "nodes": [self.listed(name) for name in self.first] if self.registry else [],
             "replication_factor": self.replication_factor,
-            "protocol": protocol,
+            **({"protocol": protocol} if protocol else initial_requirement(())),
         }
         system = {"space": SYSTEM_SPACE, "principal": str(OPERATOR)}
         assert client.insist(Kind.CREATE, SYSTEM_KEY, "", payload, **system).failure is None

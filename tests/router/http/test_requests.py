@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX
 from cluster.documents.runtime import HTTP_CHANNEL
-from cluster.errors import CodeMissing
 from cluster.foundation.access import Authority
 from cluster.foundation.session.operations import Delta, Kind, Reply
 from cluster.router.auth.identity import PLAIN_TOKEN
@@ -27,10 +26,6 @@ from tests.router.secure import ACCESS, SIGNER, identity, token_of
 PAGE, NUMBER, HASH = build_page(), Reply(0, payload=b"12"), "ab" * 32
 DENIED, FROZEN, NO_ROUTE = map(build_failure, ("PERMISSION_DENIED", "DOCUMENT_FROZEN", "UNKNOWN_ROUTE"))
 PUBLIC = replace(ACCESS, authorities=(*ACCESS.authorities, Authority("public", "", 0, anonymous=("wiki",))))
-
-
-def lack_code(space, key, name):
-    raise CodeMissing("not yet")
 
 
 async def test_a_malformed_request_reaches_no_document():
@@ -105,21 +100,15 @@ async def test_an_aggregate_query_separates_filters_from_paging(method):
     assert json.loads(edge.seen[0].page) == {"limit": "20", "where": {"closed": "no", "where": "x"}}
 
 
-async def test_a_reserved_name_goes_to_the_handler_for_other_methods_or_if_older_code_keeps_it():
+async def test_a_reserved_name_goes_to_the_handler_for_other_methods():
     others = ["GET -add/x", "PUT -add/x", "POST -aggregate/X", "GET -token", "GET -upload", "PUT -webhook/x", "POST -watch"]
     others += [f"POST -blob/{HASH}", "GET -blob/short", f"GET x/{HASH}", "GET x/-watch"]
-    kept = ["POST -add/x", "GET -aggregate/X", "POST -token", "POST -upload", "POST -webhook/x", "GET -watch"]
 
-    for line in (*others, *kept):
+    for line in others:
         method, path = line.split()
-        keeps = ("text", "a", path.partition("/")[0]) if line in kept else None
-        edge = Edge(code_keeps=lambda *asked, keeps=keeps: asked == keeps)
+        edge = Edge()
         await edge.ask(f"{method} /text/a/{path}", PAGE, accept="text/event-stream")
         assert (edge.seen[0].channel, edge.requests[0].path) == (HTTP_CHANNEL, f"/{path}")
-
-    edge = Edge(code_keeps=lack_code)
-    await edge.ask("POST /text/a/-add/likes", NUMBER)
-    assert edge.seen[0].kind == Kind.ADD
 
 
 async def test_a_failure_reveals_a_document_only_to_callers_that_its_gate_admits():
@@ -188,7 +177,7 @@ async def test_a_token_is_issued_for_one_space_and_only_real_failures_are_audite
 
 
 def test_only_a_user_with_valid_credentials_has_an_account():
-    edge = Edge(identity(lambda: PUBLIC), has_page=lambda space: space == "site", code_keeps=lambda _, key, __: key == "old")
+    edge = Edge(identity(lambda: PUBLIC), has_page=lambda space: space == "site")
     ann, bad = {"authorization": f"Bearer {token_of('ann@staff')}"}, {"authorization": "Basic x"}
     cases = [
         ("/text/a/", ann, True),
@@ -197,7 +186,6 @@ def test_only_a_user_with_valid_credentials_has_an_account():
         ("/site/a/", {}, False),
         ("/text", ann, False),
         ("/text/a/-webhook/x", ann, False),
-        ("/text/old/-webhook/x", ann, True),
         ("/text/a/", {}, "UNAUTHENTICATED"),
         ("/site/a/", bad, "UNAUTHENTICATED"),
         ("/wiki/a/", bad, "UNAUTHENTICATED"),
@@ -212,14 +200,14 @@ async def test_a_webhook_has_its_own_body_limit_and_hides_a_denial(tmp_path, cap
     caplog.set_level(logging.INFO, "cluster.audit")
     most, good, path = REQUEST_BODY_BYTES_MAX + 1, signed("github", OLD), "/payee/main/-webhook/payments"
     secrets = WebhookSecrets(write_secrets(tmp_path, "github", OLD, more=f"body_bytes_max = {most}"))
-    edge = Edge(webhooks=secrets, code_keeps=lack_code)
+    edge = Edge(webhooks=secrets)
     limits = [(path, "POST"), (path, "PUT"), (f"{path}2", "POST"), ("/payee", "POST")]
     assert [edge.app.body_limit(Exchange(*each).scope) for each in limits] == [most, 0, 0, 0]
 
     for outcome, status in ((PAGE, 200), (DENIED, 404), (FROZEN, 503)):
         assert (await edge.ask(f"POST {path}", outcome, body=BODY, if_none_match='"v1"', **good)).status == status
 
-    assert read_reason(await edge.ask(f"POST {path}2", body=BODY, **good)) == CodeMissing.reason
+    assert read_reason(await edge.ask(f"POST {path}2", body=BODY, **good)) == "UNAUTHENTICATED"
     assert (await edge.ask(f"POST {path}", body=b"other", **good)).status == 401
     assert [(each["address"], each["outcome"]) for each in read_audit_log(caplog)] == [
         ("127.0.0.1", "UNAUTHENTICATED signature")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from cluster.documents.runtime import ERASE_CHANNEL
 from cluster.foundation.session.operations import Kind, Reply
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.messages.ready import ReadyBuilder
@@ -138,16 +137,6 @@ def test_an_erasure_that_ran_before_the_freeze_gets_its_first_answer(monkeypatch
     parts.live("a").frozen = FREEZE_AFTER_DIVERGENCE
     (again,), _ = parts.make_entries(parts.operation(Kind.ERASE, "a", "", command.payload, session=SESSION, sequence=4))
     assert (again.failure, again.payload) == (None, first.payload)
-
-
-def test_a_leader_erases_nothing_while_older_nodes_may_take_part(monkeypatch: pytest.MonkeyPatch) -> None:
-    parts = with_forgotten_secret()
-    order = parts.operation(Kind.ERASE, "a", "", msgspec.json.encode(EraseOrder("she asked for it")))
-    (refused,), entries = parts.make_entries(order)
-    assert (reason(refused), entries) == ("INVALID_REQUEST", [])
-    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
-    refusals, ((command,),) = parts.make_entries(order)
-    assert (refusals, command.kind, command.channel) == ([], CommandKind.ERASE, ERASE_CHANNEL)
 
 
 def test_a_document_that_never_existed_cannot_be_erased() -> None:

@@ -30,7 +30,6 @@ from cluster.replay.shadow import PastCommand, shadow
 from cluster.shard.apply import erasures, forks, repairs
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
-from cluster.shard.model.entries import SEMANTICS
 from tests.documents.conftest import Stage, loaded
 
 ROOT = Path(__file__).parents[3]
@@ -158,7 +157,7 @@ def invocation(channel, payload=b"{}"):
 
 def restore(program, earlier, current):
     order = RepairOrder([], "test", state=WholeState(program.code_hash.hex(), earlier, (), alarms=True))
-    payload = repairs.check_restore(DOCUMENT, msgspec.json.encode(order), program, SEMANTICS, NOW_MS)
+    payload = repairs.check_restore(DOCUMENT, msgspec.json.encode(order), program, NOW_MS)
     instance = program.load(DOCUMENT, current)
     instance.repair(invocation(REPAIR_CHANNEL, payload))
     return instance.dump()

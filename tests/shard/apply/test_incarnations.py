@@ -12,6 +12,7 @@ from cluster.router.sessions.codec import session_operation
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
+from cluster.shard.proposals import batcher
 from cluster.v1 import documents_pb2 as wire
 from tests.node.core.tally import session_id
 from tests.shard.apply.operations import heal_of, offloaded
@@ -34,9 +35,8 @@ def exact(epoch: int, sequence: int = 0) -> Operation:
     return operation
 
 
-def run(parts: Parts, *operations: Operation, version: int = 4) -> list[str]:
-    """Propose and apply the operations in one entry of this log version. Return the reasons of their failures."""
-    parts.metadata.absorb(replace(parts.metadata.current, version=2, protocol=version))
+def run(parts: Parts, *operations: Operation) -> list[str]:
+    """Propose and apply the operations in one entry. Return the reasons of their failures."""
     turn = ReadyBuilder()
     ((payload, origins, commands),) = parts.batcher.make_entries([(STREAM, list(operations))], parts.now_ms, turn).entries
     parts.index += 1
@@ -89,9 +89,10 @@ def test_an_erasure_ends_an_incarnation_unless_it_erases_only_the_history() -> N
     assert run(parts, CREATE, add(1)) == ["", GONE]
 
 
-def test_nothing_changes_while_older_nodes_may_apply_the_log() -> None:
+def test_log_version_3_records_no_epoch_of_creation(monkeypatch) -> None:
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)
     parts = with_tally()
-    assert run(parts, DELETE, CREATE, add(1), exact(1), version=3) == ["", "", "", ""]
+    assert run(parts, DELETE, CREATE) == ["", ""]
     assert decode_record(parts.live("a").record()).created_epoch == 0
 
 

@@ -210,11 +210,15 @@ def test_a_restore_needs_a_state_of_the_current_code_and_starts_an_epoch(parts: 
     live = parts.live("a")
     state = WholeState(CODE.hex(), live.instance.dump(), ())
 
-    def checked(changes: dict[str, Any], version: int = SEMANTICS) -> bytes:
+    def checked(changes: dict[str, Any], rewinds: bool = True) -> bytes:
         order = replace(RepairOrder([], "why", state=state), **changes)
-        return repairs.check_restore(live.id, json.encode(order), live.program, version, 0)
+        logged = repairs.check_restore(live.id, json.encode(order), live.program, 0)
+        if rewinds:
+            return logged
+        return json.encode(
+            replace(order, state=replace(repairs.order_of(logged).state, rewinds=False))
+        )  # as before release 0.6
 
-    assert error_of(checked, {}, 4) is errors.CodeMissing
     assert (
         error_of(checked, {"state": UNSET})
         is error_of(checked, {"patch": [{"op": "remove", "path": "/text"}]})
@@ -225,13 +229,13 @@ def test_a_restore_needs_a_state_of_the_current_code_and_starts_an_epoch(parts: 
     with pytest.raises(errors.PositionMoved, match=r"not at 3\.4"):
         repairs.check_target(live, RepairOrder([], "why", (3, 4)))
     live.frozen = "poison"
-    for changes, version, expected in [
-        ({"expect": (1, 2)}, 6, (1, 1, "poison")),
-        ({"expect": (1, 1)}, 5, (1, 2, "poison")),
-        ({"expect": (1, 1)}, 6, (1, 2, "poison")),
-        ({"thaw": True}, 6, (2, 3, "")),
+    for changes, rewinds, expected in [
+        ({"expect": (1, 2)}, True, (1, 1, "poison")),
+        ({"expect": (1, 1)}, False, (1, 2, "poison")),
+        ({"expect": (1, 1)}, True, (1, 2, "poison")),
+        ({"thaw": True}, True, (2, 3, "")),
     ]:
-        parts.apply(parts.command(CommandKind.REPAIR, "a", "", checked(changes, version), code_hash=CODE))
+        parts.apply(parts.command(CommandKind.REPAIR, "a", "", checked(changes, rewinds), code_hash=CODE))
         assert (live.epoch, live.index, live.frozen) == expected
 
 

@@ -13,7 +13,7 @@ from cluster.shard.faults.isolations import Promise
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Abort, Entry, Isolation, decode_entry, encode_entry
+from cluster.shard.model.entries import SPLIT_MARK, Abort, Entry, Isolation, decode_entry, encode_entry
 from tests.shard.stand_ins import with_real
 
 NOT_APPLIED, PROMISED, APPLIED, UNUSABLE = Progress
@@ -90,7 +90,6 @@ def test_every_member_since_an_entry_may_have_applied_it(index, members):
 def test_an_isolation_has_the_time_of_the_last_command_and_a_new_epoch_only_if_it_is_unsafe(unsafe, later, now_ms):
     log = {5: encode_entry(Entry(1, 50, b"", [])), 6: later, 7: bytes([SPLIT_MARK, 1]), 8: b""}
     replica = Mock(raft=Stub(last_index=8, entries=lambda first, *_: [Run(first, 2, [log[first]])]))
-    replica.services.metadata.semantics = SEMANTICS
     live, cause = Stub(epoch=3, next_epoch=4, index=17), Abort("time", "tally.py:7")
 
     entry = decode_entry(halted.isolating_entry(replica, live, QUERY, "a bug", unsafe=unsafe, abort=cause))

@@ -25,10 +25,13 @@ ENTRY = Entry(SEMANTICS, 5, bytes(range(32)), [COMMAND] * 3)
 ROW = HistoryRow(4, 5, ENTRY.seed, [0, 1, 2], ENTRY.commands, [0] * 3, [b"null"] * 3, [0] * 3, b"before", b"after")
 RELEASED_RULES = {
     1: "",
-    2: "keeps_keys limits_answers offloads erases",
+    2: "keeps_keys limits_answers",
     3: "many_sessions stays_deleted ends_chain marks_spelling erases_frozen",
-    4: "keeps_split_plans isolates imports heals purges pins knows_guests",
-    5: "cuts_batches awaits_debts overdraws revokes_guests moves_connections restores extends_page_policy",
+    4: "keeps_split_plans isolates purges pins knows_guests",
+    5: "cuts_batches awaits_debts revokes_guests",
+    6: "limits_steps follows_recoveries",
+    7: "",
+    8: "keeps_failures forgets_claims",
 }
 """The rules that each released log version has added."""
 

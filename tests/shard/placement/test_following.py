@@ -176,8 +176,10 @@ def test_the_survivors_of_a_lost_region_still_follow():
 @pytest.mark.parametrize(
     "obstacle",
     [
-        lambda cluster: cluster.round_trips_ms.pop("b"),  # a voter of an older release
-        lambda cluster: [known.update(router=0) for known in cluster.round_trips_ms.values()],  # such a router
+        lambda cluster: cluster.round_trips_ms.pop("b"),  # a voter that has not reported yet
+        lambda cluster: [
+            known.update(router=0) for known in cluster.round_trips_ms.values()
+        ],  # a router that is not measured yet
         lambda cluster: cluster.round_trips_ms["c"].pop("router"),
         lambda cluster: cluster.set_clocks(c=9_000) or cluster.fill("b"),
         lambda cluster: setattr(cluster, "settings", PlacementSettings(frozen_shards=(1,))),

@@ -12,7 +12,6 @@ import pytest
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
 from cluster.documents.fibers import FIBERS
 from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Limits, LinkUses
-from cluster.documents.stored_formats.rules import FILES_IN_ANSWERS
 from cluster.errors import (
     AskClosed,
     BalanceExhausted,
@@ -41,7 +40,6 @@ from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
-    SEMANTICS,
     CommandKind,
     ExtendedEntry,
     LogCommand,
@@ -747,26 +745,24 @@ def test_claims_are_logged_unless_they_would_change_nothing(case: str, monkeypat
 
 
 @pytest.mark.parametrize(
-    ("kind", "semantics", "call"),
+    ("kind", "call"),
     [
-        (Kind.SEND, 1, "check"),
-        (Kind.CREATE, 1, "check"),
-        (Kind.ANSWER, FILES_IN_ANSWERS, "check"),
-        (Kind.ANSWER, FILES_IN_ANSWERS - 1, None),
-        (Kind.IMPORT, 1, "check"),
-        (Kind.FORK, 1, "copy"),
-        (Kind.REPAIR, 1, "copy"),
-        (Kind.DELIVER, FILES_IN_ANSWERS, None),
+        (Kind.SEND, "check"),
+        (Kind.CREATE, "check"),
+        (Kind.ANSWER, "check"),
+        (Kind.IMPORT, "check"),
+        (Kind.FORK, "copy"),
+        (Kind.REPAIR, "copy"),
+        (Kind.DELIVER, None),
     ],
 )
-def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, semantics, call, monkeypatch) -> None:
+def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, call, monkeypatch) -> None:
     def list_files(payload: bytes) -> list[str]:
         return ["file"] if b"file" in payload else []
 
     parts, files = ready(), Mock(**{f"{each}.side_effect": UploadLost(each) for each in ("check", "copy")})
     accept_any_payload(monkeypatch)
     monkeypatch.setattr(Batcher, "_files", files)
-    monkeypatch.setattr(TallyProgram, "semantics", semantics)
     monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: payload)
     for function in "uploads_in", "files_of", "imports.uploads_of":
         monkeypatch.setattr(f"cluster.shard.proposals.batcher.{function}", list_files)
@@ -845,9 +841,8 @@ def test_a_step_ends_when_operations_that_are_set_aside_have_used_its_budget(err
     assert parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).left == [(STREAM, operations[1:])]
 
 
-def test_an_entry_records_the_pins_and_causes_of_its_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_entry_records_the_pins_and_causes_of_its_commands() -> None:
     parts, cause = ready(), Cause(77, 0, 1)
-    monkeypatch.setattr(type(parts.metadata), "semantics", SEMANTICS)
     operations = [parts.operation(Kind.SEND, "a", "add") for _ in range(3)]
     operations[1].pin, operations[2].pin, operations[2].pin_is_exact = 1, 2, 1
     operations.append(Operation(2, Kind.DELETE, "tally", "a", "document:tally/b@moot", cause=cause))
@@ -1010,7 +1005,6 @@ def with_roles(monkeypatch: pytest.MonkeyPatch) -> Parts:
     parts = ready()
     roles = SimpleNamespace(uses=LinkUses(), sources=lambda prefixes: list(VERDICTS), verdicts_of=lambda who: VERDICTS)
     monkeypatch.setattr(TallyInstance, "roles", roles)
-    monkeypatch.setattr(type(parts.metadata), "semantics", SEMANTICS)
     parts.checks.roles = SimpleNamespace(
         check=lambda *_: VERDICTS, check_order=lambda operation: None, undecided=lambda operation: Undecided()
     )

@@ -35,13 +35,13 @@ class Leader:
 
     serves = guards_links = True
 
-    def __init__(self, *, may_overdraw=False):
+    def __init__(self):
         self.documents, self.turn, self.now_ms, self.retried, self.ended = Documents(), ReadyBuilder(), 1_000.0, [], []
         self.watches, self.leader_tasks = {}, self
         self.fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
         parts = (self.documents, self.documents.damage, self.documents.checks)
         self.freshness, self.totals = self.documents.checks.get_freshness(), None
-        self.links = Links(*parts, NO_OBSERVER, lambda: may_overdraw)
+        self.links = Links(*parts, NO_OBSERVER)
         self.guard = LinkGuard(*parts, self.fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
         self.run()
 
@@ -127,7 +127,8 @@ def test_one_update_is_in_flight_and_the_latest_one_confirms_the_copy_and_return
 
     deltas = [leader.receive("x", 1)]
     first = leader.links.take(leader.now_ms)
-    assert first == [LogCommand(CommandKind.LINK, *A, LINK_CHANNEL, deltas[0].body, SUBSCRIBER, b"", 0, 0, b"code")]
+    payload = msgspec.json.encode(msgspec.structs.replace(decode_update(deltas[0].body), overdraws=True))
+    assert first == [LogCommand(CommandKind.LINK, *A, LINK_CHANNEL, payload, SUBSCRIBER, b"", 0, 0, b"code")]
     assert (leader.links.causes, leader.documents.used) == ([Cause(7, 0, 1)], ["a"])
     deltas += [leader.receive("x", 2), leader.receive("x", 3)]
     assert leader.run() == []
@@ -356,7 +357,7 @@ def test_waiting_operations_are_bounded_and_redirected_when_leadership_ends(monk
 
 @pytest.mark.parametrize("uses", [NO_LINK_USES, READS_CARDS])
 def test_only_an_update_on_which_access_depends_may_overdraw(uses):
-    leader = Leader(may_overdraw=True)
+    leader = Leader()
     leader.add("a", "x", uses=uses)
     leader.run()
     body = msgspec.json.encode(Update(".card/x", 1, 1, present=True))
@@ -446,7 +447,7 @@ def test_the_failures_of_a_documents_link_keys_are_reported():
     leader = Leader()
     reported = []
     observer = SimpleNamespace(report_read_failures=lambda live, who: reported.append((live.id, who)))
-    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer, lambda: False)
+    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer)
     task.on_change(leader.add("a", followed=False))
     assert reported == [(A, None)]
 

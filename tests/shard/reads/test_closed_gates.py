@@ -92,17 +92,15 @@ NODE = NodeId("n1")
 class Room:
     """A document and its fanout. Each viewer has a stream of its own."""
 
-    def __init__(self, rule: dict[str, str]) -> None:
+    def __init__(self, rule: dict[str, str], grouped: bool = False) -> None:
         self.stage, self.live = Stage(SOURCE.format(**rule)), LiveDocument(DocumentId("stage", "one"))
-        self.fanout = Fanout(watch_group_limits=WatchGroupLimits(viewers_min=2, joining_bytes=1))
+        self.fanout = Fanout(watch_group_limits=WatchGroupLimits(viewers_min=2 if grouped else 1_000, joining_bytes=1))
         self.stage.create()
         self.live.program, self.live.instance, self.live.epoch, self.live.index = self.stage.program, self.stage.instance, 1, 1
 
-    def open(
-        self, number: int, name: str, seen: tuple[int, int] | None = None, credit: int = 0, grouped: bool = False
-    ) -> Delta:
+    def open(self, number: int, name: str, seen: tuple[int, int] | None = None, credit: int = 0) -> Delta:
         turn = ReadyBuilder()
-        self.fanout.open(self.live, (NODE, number), 1, Principal(name, "acme"), seen, credit, turn, supports_groups=grouped)
+        self.fanout.open(self.live, (NODE, number), 1, Principal(name, "acme"), seen, credit, turn)
         return turn.deltas[NODE, number][0]
 
     def batch(self, commands: Commands) -> list[Delta]:
@@ -151,8 +149,8 @@ def test_viewers_that_resume_together_share_no_patch_that_one_of_them_may_not_se
 @EACH_RULE
 @pytest.mark.parametrize("grouped", [False, True], ids=["alone", "in a watch group"])
 def test_a_rule_that_closes_and_reopens_within_a_batch_is_honoured(rule: dict[str, str], grouped: bool) -> None:
-    room = Room(rule)
-    assert [bool(room.open(number, "bob", grouped=grouped).crowd) for number in (1, 2, 3)] == [False, grouped, grouped]
+    room = Room(rule, grouped)
+    assert [bool(room.open(number, "bob").crowd) for number in (1, 2, 3)] == [False, grouped, grouped]
     deltas = room.batch([("say", {"text": "before"}), *CONFER, ("say", {"text": "after"})])
     assert len(deltas) == 3
     for delta in deltas:
@@ -205,18 +203,18 @@ def test_a_viewer_who_loses_the_right_to_see_presence_gets_no_further_values() -
 
 
 def test_the_end_of_leadership_ends_every_watch_at_its_position() -> None:
-    room = Room(GATE)
+    room = Room(GATE, grouped=True)
     for number in 1, 2, 3:
-        room.open(number, "alice", grouped=True)
+        room.open(number, "alice")
     error = Unavailable("the leader has changed")
     room.fanout.end_all(error, turn := ReadyBuilder())
     assert turn.deltas == {(NODE, number): [Delta(1, 1, 1, 1, 1, False, b"[]", failure_of(error))] for number in (1, 2, 3)}
 
 
 def test_the_watches_of_a_principal_end_although_they_are_in_a_group() -> None:
-    room = Room(GATE)
+    room = Room(GATE, grouped=True)
     for number, name in enumerate(("alice", "bob", "bob", "alice"), 1):
-        room.open(number, name, grouped=True)
+        room.open(number, name)
     room.fanout.end_watches_of(room.live.id, Principal("bob", "acme"), Unavailable("no verdict"), turn := ReadyBuilder())
     assert sorted(room.fanout.streams) == [(NODE, 1), (NODE, 4)]
     assert [deltas[-1].failure.reason for deltas in turn.deltas.values()] == ["UNAVAILABLE"] * 2

@@ -108,7 +108,7 @@ def test_a_viewer_that_backs_off_is_skipped_and_served_after_its_delay(monkeypat
 def test_a_member_of_a_stalled_group_gets_its_delta_with_its_reply(relief):
     shard = Disk("a")
     fanout = shard.fanout = Fanout(shard=SHARD, watch_group_limits=WatchGroupLimits(1, 1, credit_bytes=1))
-    (number,) = {delta.crowd for delta in watch(shard, [1, 2], supports_groups=True)}
+    (number,) = {delta.crowd for delta in watch(shard, [1, 2])}
     shard.change("aa")
     assert (fanout.owes, fanout.at_rest, fanout.unserved) == (True, False, False)
 

@@ -151,7 +151,7 @@ class Watched:
         stream, turn = (NodeId(f"n{number % 2}"), number + 1), ReadyBuilder()
         self.views.pop(stream, None)
         self.watch_groups.pop(stream, None)
-        self.fanout.open(self.live, stream, 1, self.viewer(stream), None, 1 if slow else 1 << 30, turn, supports_groups=True)
+        self.fanout.open(self.live, stream, 1, self.viewer(stream), None, 1 if slow else 1 << 30, turn)
         self.take(turn)
 
     def viewer(self, stream: StreamKey) -> Principal:

@@ -24,8 +24,7 @@ OPTIONAL = COUNTER.replace("-> Line:", "-> Line | None:").replace(
 """A counter that exports nothing if it is negative, and whose export fails at 13."""
 POLICY = "    @read.policy\n    def admits(self, who: Principal) -> bool:\n        return True\n\n"
 SCOPED = (
-    '# moot: edition = "0.8"'
-    + COUNTER.replace("    number: int\n", "    number: int\n    team: str\n")
+    COUNTER.replace("    number: int\n", "    number: int\n    team: str\n")
     .replace("Line(self.number)", 'Line(self.number, "low" if self.number < 10 else "high")')
     .replace(
         "    @on.message",

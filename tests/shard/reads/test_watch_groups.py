@@ -33,9 +33,9 @@ class Crowded(Parts):
         self.streams = [(NODES[number % 2], number + 1) for number in range(viewers)]
         self.joined = {stream: self.open(stream).crowd for stream in self.streams}
 
-    def open(self, stream: StreamKey, credit: int = 1 << 20, *, supports_groups: bool = True) -> Delta:
+    def open(self, stream: StreamKey, credit: int = 1 << 20) -> Delta:
         turn, who = ReadyBuilder(), Principal(f"w{stream[1]}", "acme")
-        self.fanout.open(self.live("a"), stream, 1, who, None, credit, turn, supports_groups=supports_groups)
+        self.fanout.open(self.live("a"), stream, 1, who, None, credit, turn)
         return turn.deltas[stream][0]
 
     def change(self) -> dict[StreamKey, list[Delta]]:
@@ -59,15 +59,10 @@ def test_a_change_costs_one_delta_for_each_node_however_many_viewers_it_has() ->
         assert [(stream, len(deltas)) for stream, deltas in sorted(sent.items())] == [((node, TO_GROUPS), 1) for node in NODES]
 
 
-def test_small_audiences_and_viewers_on_older_nodes_are_served_individually() -> None:
+def test_small_audiences_are_served_individually() -> None:
     parts = Crowded(3)
     assert set(parts.joined.values()) == {0}
     assert sorted(parts.change()) == sorted(parts.streams)
-    parts = Crowded(300)
-    older = (NODES[0], 1_000)
-    assert parts.open(older, supports_groups=False).crowd == 0
-    parts.change()
-    assert older in parts.change()
 
 
 def test_a_watch_group_is_rechecked_when_the_result_of_a_gate_may_change(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,13 +12,12 @@ from cluster.documents.runtime import Code, Invocation, Program
 from cluster.errors import ApplyHalted, InvalidBundle, InvalidName, InvalidPayload, RejectedError, UnknownChannel, UnknownSpace
 from cluster.ids import NodeId, Principal
 from cluster.node.membership.join_server import required_version
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from cluster.shard.map.map import MapState, bootstrap
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
 from cluster.shard.model.code import program_cache
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
-from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.system import program as system
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX
 from cluster.shard.system.program import OPERATOR, SystemProgram, bundle_hash
@@ -235,7 +234,7 @@ def test_log_version_4_begins_when_protocol_4_is_required() -> None:
     assert [ClusterMetadata(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
     assert ClusterMetadata(protocol=3).semantics == 3
     with pytest.raises(InvalidPayload):
-        run(program, instance, "require", protocol=SEMANTICS + 1)
+        run(program, instance, "require", protocol=PROTOCOL_VERSION_MAX + 1)
 
 
 @pytest.mark.parametrize(("protocol", "at", "kept"), [(4, 500, True), (4, 2000, False), (3, 500, False)])

@@ -5,7 +5,6 @@ routes.py               finds a shard's leader and forwards operations to it
 call_counter.py         counts the calls to local leaders by gateway, for placement
 unreachable_leaders.py  redirects clients to another gateway during a partial network partition
 directory.py            looks up the leaders and the code of documents, for steering pages
-reserved_paths.py       finds older code that has handlers at paths that the gateway serves
 inflight.py             tracks forwarded operations that await a response
 tallies.py              coalesces increments of tallies
 balances.py             leases steps from the prepaid balances of spaces

@@ -263,10 +263,6 @@ class Aggregates:
         """Merge a piece of a shard's response and return the cost. The last response or the first failure ends the round."""
         asked = self._rounds[number]
         assert isinstance(reply, Reply), "nothing is watched on this stream"
-        if reply.failure is not None and asked.question.public and reply.failure.reason == InvalidRequest.reason:
-            error = Unavailable("a feed without `listing` waits until all shard leaders are upgraded", retry_after_ms=1_000)
-            reply.failure = failure_for_clients(error)
-
         if reply.failure is None:
             if not asked.pieces:
                 part = _decode_part(reply.payload)

@@ -62,7 +62,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     lacks_code: whether the sender is missing code that it may still be able to fetch from a peer.
     relaxed: whether the receiver may pause its heartbeats to the sender, or None if this is unchanged.
     pause_ms: for how long the sender pauses its heartbeats to the receiver.
-    receipt: what the sender has received from the receiver. Not every heartbeat has one, and none before release 0.8.
+    receipt: what the sender has received from the receiver. Not every heartbeat has one.
     """
 
     generation: int
@@ -89,7 +89,7 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
     leases are disabled.
     wall_ms: the replying node's wall clock, or 0 if unknown.
     cluster_ms: the replying node's cluster time if that is ahead of the wall clocks, or 0.
-    held_us: for how long the replying node held the reply back, or None from a release before 0.8.
+    held_us: for how long the replying node held the reply back, or None if unknown.
     """
 
     generation: int
@@ -742,7 +742,7 @@ class NodeLiveness:
         return peer.heard_ms if peer else NEVER
 
     def round_trip_ms(self, node: NodeId) -> float:
-        """Return the network's round trip to a peer. It is 0 if unknown, as for a peer of a release before 0.8."""
+        """Return the network's round trip to a peer. It is 0 if unknown."""
         peer = self._peers.get(node)
         if peer is None:
             return 0.0

@@ -5,7 +5,7 @@ depends on the receiver. If neither depends on the other, both pause between hea
 not count as silence. The pauses are staggered so that about one ends per round. A changed leader list is sent regardless.
 
 Either node ends the pauses by stating that it depends on the other. It also does so when a heartbeat or a reply is late, so
-failures and recoveries are always observed at the full rate. Older releases state nothing, and thus get the full rate.
+failures and recoveries are always observed at the full rate.
 
 Invariant: pauses affect only failure detection. Leases, reads and CheckQuorum use the actual times of heartbeats.
 """

@@ -177,7 +177,7 @@ class HistoryPuller:
                 return
         if not chunk.refused and (chunk.gap is None) != (copy is None):
             return  # a late response to the other kind of request
-        if chunk.last and chunk.last != lacking.last:
+        if chunk.last != lacking.last:
             search.copy = None
             self._pull(search, now_ms, turn)  # a snapshot was installed since the request, so more is missing now
             return
@@ -186,7 +186,7 @@ class HistoryPuller:
             return
         # A peer that has applied a split no longer has the history of the documents that moved, and the next peer would resume
         # after them. If any is still missing here when the split is applied, the new shard fetches it (`cluster.shard.split`).
-        behind_split = 0 < chunk.end < replica.cache.interval[1]
+        behind_split = chunk.end < replica.cache.interval[1]
         if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > chunk.after):
             self._handle_refusal(search, now_ms)
             return

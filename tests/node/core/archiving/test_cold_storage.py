@@ -36,12 +36,6 @@ pytestmark = pytest.mark.slow
 KEEP_MS = 500.0
 
 
-@pytest.fixture(autouse=True)
-def upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No older release is left in the cluster."""
-    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
-
-
 def test_an_idle_document_is_offloaded_from_all_disks_and_reloads_unchanged() -> None:
     world, store, client = with_cold()
     assert store.names(PACKS)

@@ -150,11 +150,9 @@ def test_a_part_ends_at_a_discontinuity_in_the_log(change: dict[str, object], sh
     replica = SimpleNamespace(id=SHARD, archive=hold, serves=True, settled=5, raft=raft, isolations=isolations)
     uploads, arrived = Uploads(), []
     calls = (lambda parts, *_: arrived.extend(parts), lambda *_: None)
-    metadata = SimpleNamespace(semantics=1)
     shipper = logs.LogShipper(
         NodeId("n1"),
         1,
-        metadata,
         b"",
         {SHARD: replica},
         uploads,

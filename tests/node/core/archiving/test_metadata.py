@@ -7,6 +7,7 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import plan_restore
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.archive.names import BASES, LOGS
 from tests.node.core.archiving.identity.archive_checks import findings, until_complete, used
 from tests.node.core.archiving.store import SMALL, Store, shard_of
@@ -45,7 +46,7 @@ def test_an_archive_without_a_deployment_is_incomplete(monkeypatch):
         world.client().deploy("other", BUNDLE + b" ")
         store.run(500)
         assert findings(world)
-    world.tell_system("require", {"protocol": 4})
+    world.tell_system("require", {"protocol": PROTOCOL_VERSION_MAX})
     until_complete(store)
     assert len(planned(store).metadata.spaces) == 2
 
@@ -60,13 +61,14 @@ def test_an_archive_without_a_split_is_incomplete(monkeypatch):
         world.run_until(lambda: all(len(node.core.routing.map.shards) == 4 for node in world.others()))
         store.run(1_000)
         assert findings(world)
-    world.tell_system("require", {"protocol": 4})
+    world.tell_system("require", {"protocol": PROTOCOL_VERSION_MAX})
     until_complete(store)
     assert len(planned(store).metadata.shard_map.shards) == 4
 
 
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_other_metadata_changes_do_not_make_the_archive_incomplete():
     world, _ = used()
-    world.tell_system("require", {"protocol": 4})
+    world.tell_system("require", {"protocol": PROTOCOL_VERSION_MAX})
     assert world.leader_of(SYSTEM_SHARD).core.archiver.lag_ms(world.now_ms + 1)
     assert not findings(world)

@@ -122,11 +122,6 @@ def test_the_pause_between_passes_is_at_most_an_hour_and_offloading_can_be_off()
     assert packer.deadline_ms == 3_600_000
     assert start(cold_after_ms=0)[2].deadline_ms == math.inf
 
-    node, _, _ = start()
-    node.metadata.semantics = 1
-    node.run()
-    assert not node.asked, "nodes of the first release cannot apply an offload"
-
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_nothing_is_uploaded_while_a_document_cannot_be_offloaded(obstacle):

@@ -54,8 +54,7 @@ def test_documents_are_followed_only_while_their_copies_differ():
 
 
 def test_a_document_that_has_no_more_links_does_not_depend_on_their_sources():
-    """In edition 0.3, the document keeps its copies."""
-    office = Office(source='# moot: edition = "0.3"' + SOURCE)
+    office = Office()
     office.agents()
     office.send(office.ticket, "join", parent="")
     assert office.agents() == 0

@@ -6,9 +6,10 @@ from cluster.documents.deploy import bundle
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
 from cluster.shard.apply.runner import CommandRunner
-from cluster.shard.model import cluster_metadata
 from cluster.shard.model.entries import CHEAP_STEPS_MAX, ENTRY_STEPS_MAX, CommandKind
+from cluster.shard.proposals import batcher
 from tests.node.core.alarm_cluster import authored
+from tests.stored_bundles import stored
 
 SOURCE = """
 from cluster import Command, Document, anyone, field, on
@@ -43,7 +44,7 @@ class Stock:
 
     def __init__(self, format=bundle.FORMAT):
         self.world, self.client = authored("newest", SOURCE, Settings(), nodes=3, shards=1)
-        self.client.deploy("stock", bundle.from_source(SOURCE).pinned(format).encode())
+        self.client.deploy("stock", stored(bundle.from_source(SOURCE), format).encode())
         self.world.run(500)
         assert self.send([self.message(-1, 0, key) for key in "ab" * 32]) == ["OK"] * 64
         for handler in ((CommandKind.SEND, "put"), (CommandKind.SEND, "relay"), (CommandKind.DELIVER, "")):
@@ -65,8 +66,9 @@ class Stock:
 
 
 @pytest.mark.parametrize(("log_version", "format", "runs"), [(6, 6, 2), (6, 3, 2), (6, 2, 4), (5, 5, 4)])
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_the_limit_applies_to_one_document_and_only_where_all_replicas_agree_on_it(monkeypatch, log_version, format, runs):
-    monkeypatch.setattr(cluster_metadata, "SEMANTICS", log_version)
+    monkeypatch.setattr(batcher, "SEMANTICS", log_version)
     stock = Stock(format=format)
     replies = stock.send([stock.message(number, HALF, key) for number, key in enumerate("aaaab")])
     assert replies == ["OK"] * runs + ["OVERLOADED"] * (4 - runs) + ["OK"]

@@ -1,13 +1,12 @@
 """Tests that a recipient whom the gate admitted has an ask only while it still does, and that other recipients keep theirs."""
 
-from dataclasses import replace
-
 import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind
 from tests.node.core.alarm_cluster import Worker, answer, authored, make, send, view
 from tests.node.core.clients import office
+from tests.stored_bundles import stored
 
 SOURCE = """
 from datetime import timedelta
@@ -38,8 +37,8 @@ class Claim(Document):
     def decided(self, ctx: Command, verdict: Maybe[str]) -> None:
         self.log.append(verdict.get(ctx.refused or "late"))
 """
-UNPINNED = bundle.from_source(SOURCE)
-CODE = {"pinned": UNPINNED.pinned(6), "unpinned": UNPINNED, "released": replace(UNPINNED, format=5)}
+CURRENT = bundle.from_source(SOURCE)
+CODE = {"current": CURRENT, "unpinned": stored(CURRENT, 8, pinned=False), "released": stored(CURRENT, 5, pinned=False)}
 
 
 def dismissed(code, members=("bob",), public=False):
@@ -55,15 +54,16 @@ def dismissed(code, members=("bob",), public=False):
 @pytest.mark.parametrize(
     ("code", "members", "public", "keeps"),
     [
-        ("pinned", ["bob"], False, False),
+        ("current", ["bob"], False, False),
         ("unpinned", ["bob"], False, False),
         ("released", ["bob"], False, True),
-        ("pinned", [], False, True),
+        ("current", [], False, True),
         ("unpinned", [], False, True),
-        ("pinned", [], True, False),
+        ("current", [], True, False),
         ("unpinned", [], True, True),
     ],
 )
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_only_a_recipient_who_was_admitted_loses_the_ask(code, members, public, keeps):
     world, client, ask = dismissed(code, members, public)
     assert len(Worker(world, client).take(1)) == keeps
@@ -73,7 +73,7 @@ def test_only_a_recipient_who_was_admitted_loses_the_ask(code, members, public, 
 
 
 def test_a_waiting_recipient_gets_the_ask_back_with_the_access():
-    world, client, ask = dismissed("pinned")
+    world, client, ask = dismissed("current")
     worker = Worker(world, client)
     waiting = worker.order(wait=True)
     assert answer(client, "a", ask, "yes", "bob").failure is not None
@@ -85,7 +85,7 @@ def test_a_waiting_recipient_gets_the_ask_back_with_the_access():
 
 
 def test_a_dismissed_recipient_cannot_close_the_ask_and_its_timeout_leaves_nothing_behind():
-    world, client, ask = dismissed("pinned")
+    world, client, ask = dismissed("current")
     refusal = client.insist(Kind.ANSWER, "a", "", {"ask": ask, "refused": "no"}, space="clock", principal="bob@acme")
     assert refusal.failure.reason == "PERMISSION_DENIED"
     assert client.insist(Kind.SEND, "a", "submit", {"members": ["bob"], "fails": True}, space="clock").failure is not None

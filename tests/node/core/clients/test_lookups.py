@@ -4,11 +4,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.documents.declaration.routes import RESERVED, UPLOAD, WEBHOOK
-from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.foundation.session.operations import Consistency, Kind
-from cluster.node.core.clients import listings, reserved_paths
+from cluster.node.core.clients import listings
 from cluster.node.core.clients.directory import DocumentDirectory
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import bootstrap
@@ -31,24 +29,6 @@ SHARDS, HALF = bootstrap(["n1"], 2, 1), HASH_SPACE // 2
 def test_a_page_token_names_the_next_shard_and_the_position_in_every_later_range(token, shard, later, foreign):
     listing = listings.listing_of(token.encode(), SHARDS)
     assert (listing.shard, listing.after, listing.later, listing.foreign) == (shard, "a", later, foreign)
-
-
-def test_the_paths_of_a_bounded_number_of_bundles_are_cached_and_static_files_do_not_count(monkeypatch):
-    monkeypatch.setattr(reserved_paths, "KNOWN_MAX", 2)
-    since, source = RESERVED[UPLOAD].since, f"/{UPLOAD}".encode()
-    bundles = {
-        "old": Bundle("a", (("a.py", source),), since - 1).encode(),
-        "static": Bundle("a", (("a.py", b""), ("a/static/a.js", source)), since - 1).encode(),
-        "new": Bundle("a", (("a.py", source),), since).encode(),
-    }
-    read = Mock(side_effect=bundles.get)
-    paths = reserved_paths.ReservedPaths(Mock(find_space={"space": Mock(code_for=str, all_deployments=())}.get), read)
-
-    for key, reads in [("old", 1), ("static", 2), ("old", 2), ("new", 3), ("old", 4)]:
-        assert (paths.code_keeps("space", key, UPLOAD), read.call_count) == (key == "old", reads)
-    assert not paths.code_keeps("unknown", "old", UPLOAD)
-    with pytest.raises(CodeMissing):
-        paths.code_keeps("space", "missing", UPLOAD)
 
 
 @pytest.mark.parametrize(("program", "loads"), [(CodeMissing("not here"), 1), (object, 2)])
@@ -79,11 +59,3 @@ def test_a_follower_serves_a_relaxed_read_only_if_it_is_a_healthy_member_that_ha
     replica.raft.configuration = Mock(voters=(), outgoing=())
     node.submit(node.streams.open(), node.build(1, Kind.READ, consistency=consistency))
     assert (replica.submit.called, len(node.take_forwarded())) == (local, not local)
-
-
-@pytest.mark.parametrize(("withdrawn", "keeps"), [((False, False), True), ((False, True), False)])
-def test_code_that_predates_webhooks_keeps_their_paths_unless_documents_may_run_withdrawn_code(withdrawn, keeps):
-    old = Bundle("a", (("a.py", b""),), RESERVED[WEBHOOK].since - 1).encode()
-    space = Mock(code_for=str, all_deployments=[Mock(withdrawn=each) for each in withdrawn])
-    paths = reserved_paths.ReservedPaths(Mock(find_space=lambda name: space), lambda code_hash: old)
-    assert paths.code_keeps("space", "a", WEBHOOK) == keeps

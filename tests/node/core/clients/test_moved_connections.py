@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import itertools
-from dataclasses import replace
 
 import pytest
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind
 from cluster.shard.proposals.connections import GRACE_MS
-from tests.node.core.lobby import DEAF, SOURCE, leader_of, lobbies, name_of, send, view, watch
+from tests.node.core.lobby import DEAF, SOURCE, leader_of, lobbies, send, view, watch
 from tests.node.core.world import Client, World
 
 SESSION = b"s" * 16
@@ -93,12 +92,6 @@ def test_a_watch_that_overtakes_its_own_connect_command_is_retried() -> None:
 def test_other_sessions_have_their_own_connections(session: bytes) -> None:
     world, _ = observed_lobby()
     assert connection(open_at(world, "n1", session=session and SESSION)) != connection(open_at(world, "n2", session=session))
-
-
-def test_connections_are_named_after_their_gateways_while_an_older_node_can_lead() -> None:
-    world, _ = lobbies(replace(from_source(WITH_CURSORS), format=4).encode())
-    client = open_at(world, "n1")
-    assert [connection(client)] == [name_of(client, 1, "ann")] == view(client)["here"]
 
 
 @pytest.mark.parametrize("first_leaves", [False, True])

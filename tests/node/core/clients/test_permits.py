@@ -16,7 +16,6 @@ from cluster.errors import PermissionDenied
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.core.routers import check_routed
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.model.link_freshness import GRACE_MS
 from cluster.shard.reads import permit_table
@@ -40,7 +39,6 @@ class Desk:
     def __init__(self, **options):
         self.world = World(loader=lambda node: AnyLoader(), registry=True, **options)
         self.client = self.world.bootstrap()
-        self.decide("require", protocol=PROTOCOL_VERSION_MAX)
         self.deploy("Team")
         self.deploy("Ticket")
         self.team(Kind.CREATE)

@@ -187,14 +187,3 @@ def test_an_opened_gate_reveals_no_key_that_only_the_old_gate_showed() -> None:
 def test_personal_indexes_alone_allow_no_feed() -> None:
     _, consumer = secure(SOURCE.replace('    ranked = measure.index("rank")\n', ""))
     assert failure_of(consumer.ask()).details["by"] == "listing"
-
-
-def test_an_older_leader_delivers_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leaders before 0.5 take the suffix for a part of the aggregate's name."""
-    world, consumer = secure()
-    put(world.client(), "a", "A")
-    with monkeypatch.context() as older:
-        older.setattr(totals, "PUBLIC", "unknown")
-        failure = failure_of(world.client().call(Kind.QUERY, "", "Diaries", b'""', space="diary"))
-        assert (failure.retryable, "upgraded" in failure.message) == (True, True)
-    assert consumer.changes() == {"a": "A"}

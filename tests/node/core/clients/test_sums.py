@@ -15,7 +15,6 @@ from tests.node.core.lone_node import LoneNode, refuse, summarize
 class Gateway(LoneNode):
     def __init__(self):
         super().__init__()
-        self.revise(bundle_format=2)
         self.task, self.stream, self.added = self.find_task(tallies.TallyCoalescer), self.streams.open(), 0
 
     def add(self, *increments):

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from cluster.errors import CodeMissing, StorageDamaged
 from cluster.node.core.divergence import detector
 from cluster.node.core.divergence.detector import ANSWER_MS, COMPARISONS_MAX, RETRY_MS, RETRY_MS_MAX, UNDECIDED_MS_MAX
-from cluster.node.core.divergence.new_epoch import EpochPlan
 from cluster.node.core.divergence.reports import REPORTS_KEPT
 from cluster.raft.events import Transfer
 from cluster.shard import divergence
@@ -56,7 +55,7 @@ class Leader:
         replica.digest = Stub(first=0, through=lambda index: 0, retell=bool)
         vars(replica.raft).update(last_index=50, commit_index=50, progress={2: 50, 3: 50})
         replica.raft.committed_configuration = replica.raft.configuration
-        self.events, self.plan, self.connected, self.turn, self.now_ms = [], EpochPlan(), {"n2", "n3"}, ReadyBuilder(), 0
+        self.events, self.plan, self.connected, self.turn, self.now_ms = [], None, {"n2", "n3"}, ReadyBuilder(), 0
         replica.found_diverged = lambda *_: self.events.append("diverged")
         replica.handle = lambda event, now_ms, turn: self.events.append(event)
         self.detector = detector.DivergenceDetector("n1", self.connected, {1: replica}, [])
@@ -78,7 +77,7 @@ class Leader:
         }
         for name, stub in stubs.items():
             monkeypatch.setattr(divergence, name, stub)
-        monkeypatch.setattr(detector, "plan_epoch", lambda *_: self.plan)
+        monkeypatch.setattr(detector, "plan_heal", lambda *_: self.plan)
         monkeypatch.setattr(detector, "is_cold", lambda *_: False)
 
     def run(self, duration_ms=0, kind=EvidenceRequest):
@@ -174,7 +173,7 @@ def test_the_minority_is_repaired_and_the_document_is_held_until_it_confirms(lea
 
 
 def test_the_repair_waits_until_the_new_epoch_is_applied(leader):
-    leader.plan, leader.replica.proposer = EpochPlan("heal"), Stub(propose_now=lambda *_: 51)
+    leader.plan, leader.replica.proposer = "heal", Stub(propose_now=lambda *_: 51)
     leader.suspect()
     assert leader.testify(2, b"A") == leader.testify(3, b"B") == leader.run(ANSWER_MS, VerdictItem) == []
     assert (leader.report.next_epoch, leader.replica.cache.doubts.withholds) == (None, False), "a quorum may need a snapshot"
@@ -373,7 +372,7 @@ def test_each_step_of_an_examination_has_its_own_timeout(leader):
     ("changes", "proposes"), [({}, False), ({"next_epoch": None}, True), ({"right": (), "remedy": Resolution.WAITING}, True)]
 )
 def test_replicas_that_agree_again_still_raise_the_epoch_once(leader, changes, proposes):
-    leader.plan, leader.replica.proposer = EpochPlan("heal"), Stub(propose_now=lambda heals, *_: leader.events.extend(heals))
+    leader.plan, leader.replica.proposer = "heal", Stub(propose_now=lambda heals, *_: leader.events.extend(heals))
     leader.reports.keep(replace(REPORT, **changes))
     leader.run()
     assert (leader.holds, leader.replica.cache.doubts.withholds) == (True, proposes)
@@ -384,10 +383,8 @@ def test_replicas_that_agree_again_still_raise_the_epoch_once(leader, changes, p
     assert leader.report.remedy is (Resolution.HEALING if proposes else Resolution.HEALED)
 
 
-@pytest.mark.parametrize("cause", ["plan", "frozen majority"])
-def test_a_majority_does_not_repair_a_document_that_only_an_operator_may_thaw(leader, cause, monkeypatch):
-    leader.plan = EpochPlan(freezes=cause == "plan")
-    monkeypatch.setattr(divergence, "frozen_chains", lambda *_: set() if cause == "plan" else {b"A"})
+def test_a_majority_does_not_repair_a_document_that_only_an_operator_may_thaw(leader, monkeypatch):
+    monkeypatch.setattr(divergence, "frozen_chains", lambda *_: {b"A"})
     leader.suspect()
     assert leader.testify(2, b"A") == leader.testify(3, b"B") == []
     assert (leader.events, leader.report.remedy, leader.holds) == (["frozen"], Resolution.FROZEN, False)

@@ -18,14 +18,12 @@ from cluster.shard import divergence
 from cluster.shard.apply import heals, thaws
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.divergence import Resolution
-from cluster.shard.model import entries
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
 from cluster.shard.persistence import holds
 from cluster.shard.proposals.proposer import Proposer
 from tests.node.core.archiving.store import Store
 from tests.node.core.clients.purses import FULL, Purses
-from tests.node.core.divergence.frozen_documents import order, thaw
 from tests.node.core.nondeterminism import (
     BOARD,
     MARKER,
@@ -231,36 +229,3 @@ def test_a_restore_replays_a_heal() -> None:
     store.run(1_000)
     after = record(restored(store, loader=lambda node: Loader("")), "a", "board")
     assert (after, after.healed) == (record(world, "a", "board"), (1, 2))
-
-
-@pytest.fixture
-def older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The log may not have heals, as while nodes of release 0.3 can be in the cluster."""
-    for version, rules in list(entries.RULES.items()):
-        monkeypatch.setitem(entries.RULES, version, rules._replace(heals=entries.RULES[3].heals))
-
-
-@pytest.mark.usefixtures("older_nodes")
-def test_with_older_nodes_the_document_freezes_until_an_operator_thaws_it() -> None:
-    world, wrong = led_by_one_that_differs()
-    client = world.client(wrong.name)
-    assert claim(client, 1, MARKER).failure is None
-    world.run_until(lambda: all(each and each[0].remedy is Resolution.FROZEN for each in reports(world).values()))
-    (report,) = reports(world)[wrong.name]
-    assert report.wrong == (wrong.name,), "the operator is told which replicas are the majority"
-    assert failure_of(claim(client, 2, "ann")).reason == "DOCUMENT_FROZEN"
-    listed = wrong.core.replica_set.divergences.reports.list_for_display
-    assert list(listed(lambda name: replica_of(wrong))) == [report]
-    assert thaw(client, order(world.nodes[report.right[0]], 2)).failure is None
-    assert claim(client, 2, "ann").epoch == 2
-    (thawed,) = listed(lambda name: replica_of(wrong))
-    assert (thawed.remedy, thawed.next_epoch) == (Resolution.HEALED, 2)
-
-
-@pytest.mark.usefixtures("older_nodes")
-def test_with_older_nodes_a_document_that_could_not_be_thawed_is_healed_in_its_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thaws, "RECORD_BYTES_MAX", 10)
-    world, victim, _ = with_one_that_differs()
-    assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
-    world.run_until(lambda: healed(world))
-    assert "it stays in epoch 1" in reports(world)[victim.name][0].describe()

@@ -20,7 +20,6 @@ from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.map.recoveries import IDS_SKIPPED
 from cluster.shard.messages.files import FilesQuery, FilesReply
 from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, OrderItem
-from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.placement.move import Action, Step
 from tests.node.core.placement.stand_ins import LAST_INDEX, RULES, Node
@@ -296,10 +295,9 @@ def test_a_leader_proposes_only_committed_new_voters_for_the_map(node, case) -> 
     assert node.streams == len(node.proposed)
 
 
-@pytest.mark.parametrize(("recovered", "protocol", "proposals"), [(False, 7, 0), (True, 0, 0), (True, 7, 1)])
-def test_a_reused_index_is_proposed_only_after_a_recovery_and_if_the_map_would_take_it(node, recovered, protocol, proposals):
+@pytest.mark.parametrize("recovered", [False, True])
+def test_a_reused_index_is_proposed_only_after_a_recovery(node, recovered):
     replica = node.lead(1, "abd")
     replica.replica += IDS_SKIPPED * recovered
-    replica.services.metadata = ClusterMetadata(protocol=protocol)
     node.routing.map = {1: msgspec.structs.replace(node.routing.map.shard(0), configured=7)}
-    assert (node.agent.look_at(replica, 0), len(node.proposed)) == (recovered, proposals)
+    assert (node.agent.look_at(replica, 0), len(node.proposed)) == (recovered, int(recovered))

@@ -77,12 +77,9 @@ class Update:
         assert world.now_ms >= self.built_ms, "the next node must not stop during the build"
 
 
-@pytest.mark.parametrize("leaders", ["heed announcements", "ignore them, as those of 0.6.0 do"])
-def test_no_leadership_bounces_and_no_query_waits_while_a_node_builds(leaders, monkeypatch):
+def test_no_leadership_bounces_and_no_query_waits_while_a_node_builds(monkeypatch):
     update = Update(monkeypatch)
     world = update.world
-    for node in world.nodes.values() if "ignore" in leaders else ():
-        node.core.replica_set.files.catch_up.note_build = lambda *build: None
 
     for node in world.nodes.values():
         update.stop(node)

@@ -17,12 +17,10 @@ A = DocumentId("tally", "a")
 class Cluster:
     """Three nodes with the documents a and b. needs: the patience that the channel `halt` needs on each node."""
 
-    def __init__(self, semantics=4, **options):
+    def __init__(self, **options):
         self.needs, self.runs, self.sessions = {}, Counter(), 0
         self._needs_of = {}
-        self.world, client = tallies("a", "b", shards=1, loader=lambda node: TallyLoader(lambda: self._spin(node)), **options)
-        if semantics == 4:
-            client.decide("require", protocol=4)
+        self.world, _ = tallies("a", "b", shards=1, loader=lambda node: TallyLoader(lambda: self._spin(node)), **options)
         self.world.run(500)
         self.leader = self.world.leader("a")
         self.leader.skip_slow_start("add", "halt")

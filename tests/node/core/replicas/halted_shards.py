@@ -17,10 +17,7 @@ def replica_of(node):
 
 
 def context_of(node):
-    async def send(channel, payload):
-        node.world.tell_system(channel, payload)
-
-    return SimpleNamespace(core=node.core, system_document=SimpleNamespace(send=send), nodes=list)
+    return SimpleNamespace(core=node.core, nodes=list)
 
 
 def rows_of(node):
@@ -54,7 +51,6 @@ def cut_off_after(world, act, key="a"):
     """Only the leader applies a command, and acts behind it. Then the others isolate the command without the leader."""
     strong = world.leader("a")
     asked, _ = weak = world.others(strong)
-    world.tell_system("require", {"protocol": 4})
     for node in weak:
         node.core.replica_set.transfers._receiving.look_after = lambda replica, turn: None
     index = halt(world, weak, key)

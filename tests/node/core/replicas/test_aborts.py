@@ -12,6 +12,7 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.apply.aborts import ABORTS_KEPT_MS, ABORTS_TO_FREEZE
 from cluster.shard.map.hashing import key_hash
+from cluster.shard.proposals import batcher
 from tests.node.core.archiving.store import started
 from tests.node.core.replicas.aborting_cluster import SHARD, A, Cluster, replica_of
 from tests.node.core.tally import TallyInstance
@@ -175,8 +176,9 @@ def test_a_split_waits_for_a_parked_document():
     assert len(set(cluster.world.records("a"))) == 1
 
 
-def test_under_older_rules_the_guard_does_not_interrupt_a_command():
-    cluster = Cluster(semantics=3)
+def test_under_older_rules_the_guard_does_not_interrupt_a_command(monkeypatch):
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)
+    cluster = Cluster()
     cluster._spin = lambda node: cluster.runs.update([METER.patience])
     assert cluster.run_away().failure is None
     assert set(cluster.runs) == {0.0}
@@ -219,7 +221,6 @@ def test_no_acknowledged_command_is_aborted_whatever_fails_during_the_decision(s
 @pytest.mark.parametrize("needs", [3, math.inf])
 def test_a_restored_cluster_does_not_abort_what_the_lost_one_has_acknowledged(needs):
     world, store, client = started()
-    client.decide("require", protocol=4)
     store.run(1_000)
     assert client.insist(Kind.SEND, "a", "halt").failure is None
     store.run(1_000)

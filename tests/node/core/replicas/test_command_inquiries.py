@@ -17,7 +17,7 @@ from cluster.raft.messages import Configuration
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply, Progress
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.entries import SEMANTICS, Abort, CommandKind
+from cluster.shard.model.entries import Abort, CommandKind
 from cluster.shard.model.parked import CommandLocation, ParkedState
 from tests.shard.stand_ins import with_real
 
@@ -41,7 +41,6 @@ class Node:
         self.replica.isolations = Mock(newest=None, has=lambda *_: False, find=lambda *_: None, promise=self.promise)
         self.replica.handle = lambda event, *_: self.outcomes.extend(event.payloads)
         self.context = Mock(node="n1", replicas={1: self.replica}, connected={"n2", "n3"}, turn=ReadyBuilder())
-        self.context.metadata.semantics = SEMANTICS
         self.aborts, self.halts = Aborts(self.context), Halts(self.context)
         for module in (aborts, halts):
             monkeypatch.setattr(module, "progress_of", lambda *_: self.progress)

@@ -16,6 +16,7 @@ from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.entries import isolations_in
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
+from cluster.shard.proposals import batcher
 from cluster.shard.reads import items
 from cluster.tools.status.halts import REMEDIES, remedy_of
 from tests.node.core.archiving.identity.archive_checks import until_complete
@@ -31,6 +32,7 @@ from tests.node.core.replicas.halted_shards import (
     replica_of,
     rows_of,
 )
+from tests.node.core.tally import BUNDLE
 from tests.node.core.world import SHORT_LOGS, failure_of, tallies
 from tests.node.restore.restored import restored
 
@@ -217,7 +219,7 @@ def test_bad_orders_change_nothing():
     await_kind(node, "quorum")
     with pytest.raises(Unavailable, match="no majority"):
         order(node, index, unsafe=True)
-    assert (node.core.metadata.semantics, replica_of(node).isolations.promises) == (1, ())
+    assert replica_of(node).isolations.promises == ()
 
 
 def test_an_isolation_that_release_0_3_recorded_in_the_system_document_is_valid():
@@ -244,8 +246,6 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
     await_kind(asked, "command")
     with pytest.raises(IsolationUnsafe, match=f"{strong.name} does not respond.*later commands of tally/a"):
         order(asked, index)
-    world.tell_system_at(asked.name, "require", {"protocol": 4})
-    world.run(500)
     order(asked, index, unsafe=True)
     world.run_until(lambda: any(replica_of(node).serves for node in weak))
     if restarts:
@@ -326,7 +326,8 @@ def test_a_base_of_the_abandoned_run_is_replaced():
     assert store.bases()[-1][0].point > abandoned.point
 
 
-def test_an_isolated_creation_leaves_its_key_usable():
+def test_an_isolated_creation_leaves_its_key_usable(monkeypatch):
+    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
     world, client = tallies("a", shards=1)
     index = replica_of(world.leader("a")).raft.last_index + 1
     for node in world.others():
@@ -423,7 +424,7 @@ def test_half_an_entry_is_neither_saved_nor_read(before):
     replica_of(node).save_all(node.core._turn)
     assert replica_of(node).cache.get("tally", "b").instance.numbers[1:] == [1] * before
     node.halts = False
-    world.tell_system("require", {"protocol": 4})  # any decision has apply try again
+    world.client().deploy("other", BUNDLE)  # any decision has apply try again
     assert all_well(world).result(Kind.READ, "b")["numbers"][1:] == [1] * before + [100]
 
 

@@ -85,7 +85,7 @@ def test_a_cluster_of_three_recovers_from_the_last_node() -> None:
 
 @pytest.mark.parametrize("ahead", [0, 100])
 def test_the_map_follows_a_recovery_whose_record_is_lost(ahead: int) -> None:
-    """Log indexes of different timelines are not comparable. Before log version 6, the system shard compares them anyway."""
+    """Log indexes of different timelines are not comparable."""
     world = written()
     fork = world.leader_of(SHARD).core.replicas[SHARD].raft.last_index + 1
     stale = world.leader_of(SHARD).core.routing.map.shard(SHARD).replicas
@@ -95,9 +95,6 @@ def test_the_map_follows_a_recovery_whose_record_is_lost(ahead: int) -> None:
     recover(world, "n2", "n3", only=frozenset({SYSTEM_SHARD}))
     go_on(world, next(each for each in planned(world, "n2", "n3").shards if each.shard == SHARD))
     core = world.leader_of(SHARD).core
-    world.run(3_000)
-    assert core.routing.map.shard(SHARD).replicas == stale
-    world.tell_system("require", {"protocol": 6})
     world.run_until(lambda: [place.node for place in core.routing.map.shard(SHARD).replicas] == ["n1"])
     assert core.routing.map.shard(SHARD).configured == fork
 

@@ -22,7 +22,6 @@ pytestmark = pytest.mark.slow
 def returned(*, child_moves: bool = False) -> tuple[World, SimulatedNode]:
     """Restart a follower that has missed a split and needs a snapshot. child_moves: n4 takes its place in the child."""
     world, client = tallies(*KEYS, nodes=4 if child_moves else 3, shards=1, compaction=SHORT_LOGS)
-    client.decide("require", protocol=4)
     late = next(node for node in world.others(world.leader_of(PARENT)) if node is not client.node)
     late.crash()
     world.tell_system("split", {"shard": PARENT, "at": AT})
@@ -94,8 +93,7 @@ def test_a_replica_is_copied_aside_once_a_full_disk_has_room_again() -> None:
 
 
 def with_learner() -> tuple[World, SimulatedNode]:
-    world, client = tallies(*KEYS, nodes=4, shards=1)
-    client.decide("require", protocol=4)
+    world, _ = tallies(*KEYS, nodes=4, shards=1)
     learner = world.nodes[NodeId("n4")]
     step_of(world, None, "n4")
     world.run_until(lambda: PARENT in learner.core.replicas and learner.core.replicas[PARENT].applied > 0)
@@ -144,8 +142,7 @@ def lose_log(world: World, node: SimulatedNode) -> None:
 
 @pytest.mark.parametrize("full_at", [Phase.LEAVING, Phase.ASIDE])
 def test_a_lost_replica_on_a_full_disk_is_erased_once_the_voters_confirm_their_copies(full_at: Phase) -> None:
-    world, client = started()
-    client.decide("require", protocol=4)
+    world, _ = started()
     node = world.others(world.leader_of(PARENT))[0]
     is_deaf = True
     node.ignore(CopyReply, lambda _: is_deaf)

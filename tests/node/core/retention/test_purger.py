@@ -52,8 +52,6 @@ QUICK = CoreConfig(tombstones_kept_ms=1_000, log_kept_ms=500)
 
 def started(core: CoreConfig = QUICK) -> tuple[World, Client]:
     world, _ = tallies("other", shards=1, core=core)
-    world.tell_system("require", {"protocol": 4})
-    world.run_until(lambda: all(node.core.metadata.semantics == 4 for node in world.nodes.values()))
     return world, world.client(world.leader_of(SHARD).name)
 
 
@@ -263,11 +261,6 @@ def test_an_idle_follower_resumes_its_sweep_after_a_restart(monkeypatch: pytest.
     follower.crash()
     follower.boot()
     await_purge(world)
-
-
-def test_nothing_is_purged_while_older_nodes_may_join() -> None:
-    _, client = tallies()
-    assert "finish-upgrade" in failure_of(client.decide("delete_space", space="tally")).message
 
 
 def test_a_deleted_space_loses_its_account_and_no_other() -> None:

@@ -14,7 +14,7 @@ from tests.node.core.alarm_cluster import authored
 
 ORGS, TICKETS = "orgs", "tickets"
 ADMIN, AGENT, CUSTOMER, STRANGER = "root@acme", "al@acme", "cy@acme", "sam@acme"
-SOURCE = """# moot: edition = "0.8"
+SOURCE = """
 from moot import Command, Document, Principal, Refused, anyone, field, on, read
 
 class NotAllowed(Refused):

@@ -8,9 +8,7 @@ from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.replay.verify import replay
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence import loads
 from tests.documents.pauses import pausing
 from tests.node.core.roles.help_desk import AGENT, ORGS, SOURCE, TICKETS, HelpDesk, code_of, reason_of
@@ -162,15 +160,3 @@ def test_a_parked_command_is_aborted_or_retried_with_its_logged_verdict(is_abort
     assert desk.read(AGENT)["notes"] == ("" if is_aborted else "x")
     desk.employ()
     assert desk.read(AGENT) == DENIED
-
-
-def test_no_verdict_is_requested_or_logged_under_the_previous_log_version(monkeypatch):
-    desk = HelpDesk(nodes=1)
-    source = desk.client.node.core.replicas[desk.world.shard_of(desk.org, ORGS)].fanout.subscribers
-    before = (len(source), desk.replica.raft.last_index)
-    with monkeypatch.context() as patch:
-        patch.setattr(MetadataCache, "semantics", 7)
-        assert [desk.read(AGENT), reason_of(desk.send(AGENT, "note", text="x"))] == [UNAVAILABLE] * 2
-        assert (len(source), desk.replica.raft.last_index) == before
-    assert reason_of(desk.send(AGENT, "note", text="x")) == ""
-    assert replay(desk.history()).chain == "verified"

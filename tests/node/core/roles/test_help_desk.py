@@ -182,7 +182,7 @@ def test_a_paused_read_does_not_outlive_its_verdict(kind, function, monkeypatch)
         (SOURCE.replace('(shared_with="tickets")', ""), "is not shared"),
         (SOURCE.replace('key="org"', 'key="customer"'), "not a field that holds a string"),
     ],
-    ids=["old option", "old function", "not shared", "bad key"],
+    ids=["not shared", "bad key"],
 )
 def test_deployment_rejects_an_unusable_policy(source, message):
     with pytest.raises(InvalidBundle, match=message):

@@ -96,7 +96,7 @@ def test_history_comes_from_the_leader_first_and_continues_at_the_next_peer():
     node.transfers.look_after(node.replica, 0, node.turn)
     assert node.answer(2) == node.answer(3, b"x") == node.answer(3, later=True) == node.answer(3, gap=(0, 0)) == []
 
-    assert (node.tick(900), node.answer(3, end=0, last=0), node.deadline_ms) == ([], request(3, b"a"), 900 + 3 * 900)
+    assert (node.tick(900), node.answer(3), node.deadline_ms) == ([], request(3, b"a"), 900 + 3 * 900)
     node.stored.changed = Stub(list_after=lambda after: [after + b"b"])
     assert (node.tick(3_599), node.tick(3_600)) == ([], request(2, b"a", documents=[b"ab"]))
     assert (node.answer(2, b"a", b""), node.stored.rows, node.stored.lacking) == ([], [ROW, ROW], None)

@@ -248,8 +248,7 @@ def test_a_plan_reports_a_missing_file_of_a_copied_state(kind: Kind) -> None:
     origin, client = album.opened()
     hash, data = large_files.hung(client)
     original = record(origin, "wall", "album")
-    world, store, client = large_files.archived(base_every_ms=DAY_MS)
-    world.tell_system("require", {"protocol": 5 if kind is Kind.REPAIR else 4})
+    _, store, client = large_files.archived(base_every_ms=DAY_MS)
     store.run(1_000)
     uploads, code = {hash: album.uploaded(client, "wall", data)["upload"]}, original.code_hash.hex()
     if kind is not Kind.REPAIR:

@@ -9,7 +9,7 @@ from tests.router.grpc.typed.random_classes import load
 
 _names = str.split
 
-HEAD = """# moot: edition = "0.8"
+HEAD = """
 from moot import Command, Document, Record, anyone, field, on, read
 """
 TYPES = {"text": "str", "count": "int", "data": "bytes", "rows": "list[int]", "maybe": "str | None"}

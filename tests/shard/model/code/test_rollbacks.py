@@ -27,7 +27,6 @@ FIELDS = {
     ],
     "reused": ["b: str = field.public('', was='a')", "d: int = field.public(0, was='c')"],
 }
-ADVICE = "after `moot node finish-upgrade`, a rollback undoes renames, and "
 
 
 @cache
@@ -36,13 +35,13 @@ def program(code):
     return AnyLoader().load(from_source("\n    ".join([*head, *FIELDS[code.decode()]])).encode())
 
 
-def predict(steps, *, undoes_renames=True):
+def predict(steps):
     """Predict a rollback after deployments of `FIELDS`, and rollbacks (<)."""
     first, *later = steps.encode().split()
     space = space_of("s", Deployment(first, 0, "", 0))
     for step in later:
         space = space.rolled_back("", 0, returns=True) if step == b"<" else space.with_deployment(Deployment(step, 0, "", 0))
-    return predict_rollback(space, program, undoes_renames=undoes_renames)
+    return predict_rollback(space, program)
 
 
 @pytest.mark.parametrize(("steps", "dropped"), [("x plain y", "y"), ("plain x < y", "y"), ("plain x y <", "xy")])
@@ -51,29 +50,17 @@ def test_a_rollback_drops_the_fields_of_just_the_codes_that_it_redirects(steps, 
 
 
 @pytest.mark.parametrize(
-    ("steps", "before", "after"),
+    ("steps", "effects"),
     [
-        ("plain swapped", RollbackEffects(False, advice=f"{ADVICE}documents could revert"), RollbackEffects(True)),
-        (
-            "x exchanged",
-            RollbackEffects(True, ("x", "b"), ("b", "x"), advice=f"{ADVICE}would keep the values of x, b"),
-            RollbackEffects(True),
-        ),
-        (
-            "plain moved",
-            RollbackEffects(True, ("c", "d"), ("a", "b"), advice=f"{ADVICE}would keep the values of d"),
-            RollbackEffects(True, ("c",), ("a",)),
-        ),
-        (
-            "required reused",
-            RollbackEffects(True, ("d", "b"), ("a", "c", "b"), advice=f"{ADVICE}would keep the values of d"),
-            RollbackEffects(True, ("b",), ("a", "b")),
-        ),
-        ("plain wider", RollbackEffects(False), RollbackEffects(False)),
+        ("plain swapped", RollbackEffects(True)),
+        ("x exchanged", RollbackEffects(True)),
+        ("plain moved", RollbackEffects(True, ("c",), ("a",))),
+        ("required reused", RollbackEffects(True, ("b",), ("a", "b"))),
+        ("plain wider", RollbackEffects(False)),
     ],
 )
-def test_the_operator_is_advised_to_finish_the_upgrade_only_if_less_is_lost_afterward(steps, before, after):
-    assert [predict(steps, undoes_renames=each) for each in (False, True)] == [before, after]
+def test_a_rollback_loses_only_the_renamed_fields_that_cannot_go_back(steps, effects):
+    assert predict(steps) == effects
 
 
 def test_an_ordinary_upgrade_needs_neither_logged_renames_nor_any_code():
