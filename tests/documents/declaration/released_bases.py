@@ -3,10 +3,9 @@
 from dataclasses import replace
 
 from cluster.documents.deploy.vendoring import BASES
-from tests.stored_bundles import stored
 
 
 def with_released_bases(bundle, released):
     paths = {f"{name.replace('.', '/')}.py": f"cluster/{path}" for name, path in BASES.items()}
     own = tuple((path, released[paths[path]] if path in paths else content) for path, content in bundle.files)
-    return stored(replace(bundle, files=own), 5, pinned=False)
+    return replace(bundle, files=own)

@@ -11,7 +11,6 @@ from cluster.documents.deploy.bundle import from_path
 from tests.documents.declaration.released_bases import with_released_bases
 from tests.editors.chat.project import chat_project
 from tests.editors.nodejs.processes import running, succeeds
-from tests.stored_bundles import stored
 from tests.upgrade.release import files, packed
 
 pytestmark = pytest.mark.slow
@@ -115,7 +114,7 @@ async def test_each_part_of_0_8_0_works_with_the_current_others(project, tmp_pat
     released = files(next(each for each in packed() if each.version == "0.8.0").archive.read_bytes())
     old, bundle = chat_project(tmp_path_factory.mktemp("old")), from_path(DOCUMENT)
     if older == "base":
-        bundle = stored(with_released_bases(bundle, released), 8)
+        bundle = with_released_bases(bundle, released)
     for path, content in released.items():
         if Path(path).parent == Path("cluster/ai/js"):
             (old / "node_modules/moot-client/ai" / Path(path).name).write_bytes(content)
