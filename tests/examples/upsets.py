@@ -25,7 +25,7 @@ def restart(simulation: Simulation, cls: type[Document]) -> None:
 def new_code(folder: Path, simulation: Simulation, cls: type[Document]) -> None:
     """The document gets other code, from a file in the folder. Then it gets its own again, whose refusals tests catch."""
     source = Path(inspect.getfile(cls))
-    (folder / source.name).write_text(f"{source.read_text()}\nEDITION = 2\n")
+    (folder / source.name).write_text(f"{source.read_text()}\nREVISION = 2\n")
     for code in (load(f"{folder / source.name}:{cls.__name__}"), cls):
         before = simulation.node.document(simulation.document).code_hash
         simulation.deploy(code)

@@ -27,6 +27,7 @@ from cluster.replay.timeline import at, cut, end, seen_by, shown
 from cluster.replay.verify import replay
 from cluster.simulate import Simulation
 from tests.simulate.conftest import Define
+from tests.stored_bundles import simulate_stored
 
 BEN = Principal("ben", "acme")
 
@@ -247,3 +248,14 @@ def test_a_history_continues_if_its_code_was_deployed_without_the_name_of_the_cl
     again = Cards.simulate(history=tmp_path / "cards.json")
     again.visitor("ann@acme").draw()
     assert again.visitor("ben@acme").view()["players"] == ["ann@acme", "ben@acme"]
+
+
+def test_a_test_continues_a_history_of_an_earlier_format_under_the_current_rules(monkeypatch, tmp_path):
+    with monkeypatch.context() as patch:
+        simulate_stored(patch, 6, pinned=False)
+        old = Cards.simulate(by="ann@acme")
+        old.visitor("ben@acme").sit()
+        (tmp_path / "cards.json").write_text(json.dumps(old.history()))
+    game = Cards.simulate(history=tmp_path / "cards.json")
+    game.visitor("ann@acme").deal()
+    assert game.visitor("ben@acme").view()["hands"]

@@ -73,8 +73,7 @@ class UploadedFiles:
         if operation.offset < 0:
             if blobs is None or not blobs.takes_files:
                 raise InvalidRequest(
-                    "this document accepts no files: it needs a message that takes a Blob (edition 0.3 or later), or an "
-                    "@on.answer handler that does (edition 0.5 or later)"
+                    "this document accepts no files: it needs a message that takes a Blob, or an @on.answer handler that does"
                 )
             self._usage.check(operation.space)
             self._uploads.begin(operation, blobs.files, settings, turn.batch, now_ms)

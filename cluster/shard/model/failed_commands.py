@@ -1,6 +1,6 @@
 """A document's record of the failed commands that nobody retries. An operator repeats or dismisses them.
 
-The record is part of the checkpoint, but not of the state or the hash chain. It therefore works for code of every edition, and
+The record is part of the checkpoint, but not of the state or the hash chain. It therefore works for code of every format, and
 replay does not depend on it.
 
 Invariant: an entry is identified by the position at which it last failed, and no two entries share a position.

@@ -93,6 +93,6 @@ def codes_in(source: Path) -> Iterator[str]:
 def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
-    used |= {code for rules in tables for code, _, _ in rules.values()} | {"manifest", "version"}
+    used |= {code for rules in tables for code, _, _ in rules.values()} | {"manifest", "pin", "version"}
     assert used - BEFORE_ONLY == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE

@@ -105,7 +105,7 @@ def name_warnings(api: Api) -> list[str]:
     if found:
         example, _ = next(iter(found))
         warnings.append(
-            f"grpc: if you have typed gRPC clients, choose other names for them in edition 0.8: "
+            "grpc: if you have typed gRPC clients, choose other names for them: "
             f'grpc_names={{"{example}": "..."}} on the class, or grpcNames in TypeScript'
         )
     warnings += [f"grpc: grpc_names has `{name}`, which the typed service lacks" for name in api.chosen if name not in api.used]
