@@ -210,7 +210,8 @@ async def test_a_webhook_has_its_own_body_limit_and_hides_a_denial(tmp_path, cap
     assert read_reason(await edge.ask(f"POST {path}2", body=BODY, **good)) == "UNAUTHENTICATED"
     assert (await edge.ask(f"POST {path}", body=b"other", **good)).status == 401
     assert [(each["address"], each["outcome"]) for each in read_audit_log(caplog)] == [
-        ("127.0.0.1", "UNAUTHENTICATED signature")
+        ("127.0.0.1", "UNAUTHENTICATED unknown"),
+        ("127.0.0.1", "UNAUTHENTICATED signature"),
     ]
 
 
