@@ -17,4 +17,4 @@ def simulate_stored(monkeypatch, format, *, pinned=True):
         return stored(files, format, pinned=pinned), root
 
     monkeypatch.setattr(document, "files_of", files_of)
-    monkeypatch.setattr(node, "PROTOCOL_VERSION_MAX", 8)  # a later one suspends the code
+    monkeypatch.setattr(node, "initial_requirement", lambda _: {})  # a new cluster would suspend the code

@@ -423,6 +423,12 @@ _MODULES: Final = (
         "All code gets the same rules, and some of them differ from those that it asks for.",
     ),
     Explanation(
+        "access",
+        "A deployment that exposes more only because it replaces code of an earlier release",
+        "the change that the finding names, or `--force` to accept the wider access",
+        "Earlier releases left out some static files, spaces and page access, and ran an adoption for fewer users.",
+    ),
+    Explanation(
         "manifest",
         "An invalid `document.json`",
         "only the members that the manifest format defines",

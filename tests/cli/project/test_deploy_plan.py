@@ -259,8 +259,8 @@ def test_a_project_of_format_5_gains_spaces_and_page_access_only_with_consent(cl
 
     refused = cluster.moot("deploy --json")
     _, space, pages, consent = refused.json["error"]["message"].splitlines()
-    assert "would gain the space search" in space
-    assert "the pages of wiki could start to use the space search" in pages
+    assert "search: access: the project would gain this space" in space
+    assert "search: access: the pages of wiki could start to use this space" in pages
     assert "--force" in consent
     checked = cluster.moot("deploy --check --json")
     assert (refused.code, checked.code, checked.json["warnings"]) == (Exit.REFUSED, Exit.DONE, [space, pages, consent])

@@ -22,8 +22,8 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WITHOUT_EXAMPLE = {"pin", "manifest", "module"}
-"""Codes about pins and about documents in WebAssembly. test_old_pins.py and tests/documents/wasm break these rules."""
+WITHOUT_EXAMPLE = {"pin", "access", "manifest", "module"}
+"""Codes about earlier releases and WebAssembly. test_old_pins.py, test_wider_access.py and tests/documents/wasm cover them."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
 LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.warns]
 WARNINGS = [each for each in EXPLANATIONS.values() if each.warns]
@@ -93,6 +93,6 @@ def codes_in(source: Path) -> Iterator[str]:
 def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
-    used |= {code for rules in tables for code, _, _ in rules.values()} | {"manifest", "pin", "version"}
+    used |= {code for rules in tables for code, _, _ in rules.values()} | {"access", "manifest", "pin", "version"}
     assert used - BEFORE_ONLY == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE
