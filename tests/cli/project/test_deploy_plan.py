@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
-from cluster.documents.deploy.wider_access import CONSENT, refusal
+from cluster.documents.deploy.checks.wider_access import CONSENT, refusal
 from cluster.errors import PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in

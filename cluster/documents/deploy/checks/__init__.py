@@ -20,4 +20,5 @@ filled_fields.py      finds the fields that an upgrade may fill
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
 viewer_check.py       warns of view parameters that look like the viewer but are chosen by the caller
+wider_access.py       what a deployment exposes only because the deployed code has an earlier format
 """

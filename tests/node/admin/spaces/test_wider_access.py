@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT, Bundle, code_hash
-from cluster.documents.deploy.wider_access import CONSENT, authors_stamp
+from cluster.documents.deploy.checks.wider_access import CONSENT, authors_stamp
 from cluster.documents.stored_formats.stamp import Stamp
 from cluster.errors import InvalidBundle
 from tests.node.admin.simulated_service import Admin
