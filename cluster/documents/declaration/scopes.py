@@ -21,7 +21,7 @@ from cluster.documents.state.load_registry import Naming, namings_of
 from cluster.documents.views.indexes import Scope
 
 CLOSED: Final = Scope("", "-ambiguous")
-"""No class has a policy of this name, so the leaders of every release deny access."""
+"""No class has a policy of this name, so leaders deny access."""
 
 
 class ResolvedScope(NamedTuple):

@@ -8,7 +8,8 @@ Invariant: code without findings reaches the interpreter only through sandbox/au
 state. Dunder names, private names that the bundle does not define, and reflection such as `getattr` are rejected. Metering is
 done separately, by sandbox/instrument.py.
 
-Stored code must keep loading, so a check never applies to a format that is older than the check.
+Stored code must keep loading, so a check never applies to a format that is older than the check. Format 1 accepts less
+of Python, because its sandbox meters less.
 """
 
 from __future__ import annotations
