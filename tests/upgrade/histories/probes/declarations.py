@@ -1,0 +1,296 @@
+"""Probes of declarations that a later format reads differently or rejects, and of upgrades."""
+
+from datetime import timedelta
+from textwrap import dedent
+
+import pytest
+
+from cluster.simulate.importing import load
+from tests.upgrade.histories.probes.driver import ANN, HEAD, RELEASE, attempt, evaluate, program, releases, start, written
+
+
+@releases(1, 1)
+def probe_what_only_format_1_accepts():
+    evaluate(
+        """
+        Poor().cents
+        Made().n, Early().n
+        self.owner
+        self.point
+        self.LIMIT
+        Card().pin
+        self.default
+        missing
+        self.rows.append(Row())
+        f'{ctx.now:%s}'
+        """,
+        module="""
+        import dataclasses
+
+        class Row(Record):
+            n: int = field.private(0)
+
+        class Poor(Refused):
+            cents: int
+
+        class Early(Record):
+            n: int = 0
+
+            def __init__(self) -> None: ...
+
+        class Made(Record):
+            n: int = 0
+
+        class Card(Record):
+            pin = field.private(0)
+
+        @dataclasses.dataclass(frozen=True, eq=False)
+        class Point:
+            x: int
+        """,
+        members="""
+        size: int = field.public(0, was=1)
+        point: Point | None = None
+        rows: Table[Row] = field.public(key="n")
+        unseen: Table[Row] = field.private()
+        owner: Principal | None = None
+        LIMIT = 3
+        default: int = 1
+
+        def __init__(self) -> None: ...
+        """,
+    )
+
+
+@releases(1, 3)
+def probe_what_format_4_rejects():
+    evaluate(
+        """
+        Box()()
+        Heir().n
+        """,
+        module="""
+        from typing import ClassVar
+
+        class Box:
+            def __call__(self, seen=iter([])): ...
+
+        class Row(Record):
+            n: int = field.private(0)
+
+        class Heir(Row):
+            n = 5
+        """,
+        members="""
+        pin: ClassVar[int] = field.private(0)
+        heir: Heir | None = None
+        """,
+    )
+
+
+@releases(2)
+def probe_inheritance():
+    _, ann = start(
+        """
+        class Base(Document):
+            size: int = field.public(1)
+
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return True
+
+            @on.message(allow=sees)
+            def go(self, ctx: Command) -> int:
+                return self.size
+
+            @on.message
+            def name(self, ctx: Command) -> str:
+                return str([Probe.go is Base.go, self.size])
+
+        class Probe(Base):
+            gate = anyone
+            size: int = field.public(2)
+
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return False
+        """,
+        name="Probe",
+    )
+    attempt(ann.go)
+    attempt(ann.name)
+
+
+def probe_overridden_policy_of_a_record():
+    _, ann = start(
+        """
+        class Base(Record):
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return True
+
+            n: int = field.visible(sees, 1)
+
+        class Row(Base):
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return False
+
+        class Probe(Document):
+            gate = anyone
+            row: Row = field.public(Row())
+
+            @on.message
+            def show(self, ctx: Command) -> Row:
+                return self.row
+        """
+    )
+    attempt(ann.show)
+
+
+def probe_stacked_decorators():
+    document, ann = start(
+        """
+        class Probe(Document):
+            gate = anyone
+
+            @on.message
+            @on.alarm
+            def ring(self, ctx: Command) -> None: ...
+
+            @on.message
+            def arm(self, ctx: Command) -> None:
+                ctx.after(timedelta(seconds=1), self.ring)
+        """
+    )
+    attempt(ann.arm)
+    document.advance(timedelta(seconds=2))
+
+
+@releases(1, 2)
+def probe_inheritance_across_modules():
+    base = """
+        class Base(Document):
+            size: int = field.public(1)
+
+            @on.message
+            def grow(self, ctx: Command) -> str:
+                self.size += 1
+                return str(self.size)
+        """
+    main = """
+        from probe.base import Base
+
+        class Probe(Base):
+            gate = anyone
+            size: int = 2
+
+            @on.message
+            def compare(self, ctx: Command) -> bool:
+                return Probe.grow == Base.grow
+        """
+    files = {"probe/__init__.py": HEAD + dedent(main), "probe/base.py": HEAD + dedent(base)}
+    ann = load(written(files) / "probe").simulate(by=ANN).visitor(ANN)
+    attempt(ann.grow)
+    ann.compare()
+
+
+@releases(1, 4)
+def probe_shadowed_module():
+    main = "from probe import sizes\nclass Probe(Document):\n    gate = anyone\n    size: int = sizes.SIZE\n"
+    files = {"probe/__init__.py": HEAD + main, "probe/sizes.py": "SIZE = 1", "probe/sizes/__init__.py": "SIZE = 2"}
+    load(written(files) / "probe").simulate(by=ANN)
+
+
+VERSION_1 = """
+from enum import Enum
+
+class Colour(Enum):
+    RED = "red"
+    BLUE = "blue"
+
+class Row(Record):
+    left: int = 1
+    right: int = 2
+
+class Shelf(Document, version=1):
+    gate = anyone
+    first: int = 1
+    second: int = 2
+    row: Row = field.public(Row())
+    rows: Table[Row] = field.public()
+    colour: Colour = Colour.RED
+    counts: dict[Colour, int] = {}
+    log: list[str] = field.public()
+
+    @on.construct
+    def fill(self, ctx: Command) -> None:
+        self.rows.put(Row())
+        self.counts = {Colour.RED: 1, Colour.BLUE: 2}
+
+    @on.message
+    def show(self, ctx: Command) -> str:
+        return str([self.first, self.second, self.row.left, self.row.right, len(self.rows), len(self.counts), self.log])
+"""
+HOOK = """
+    @on.upgrade(since=1)
+    def migrate(self, ctx: Command, before: Before) -> None:
+"""
+UPGRADES = {
+    "swapped fields": {"first: int = 1": 'first: int = field.public(1, was="second")', "second: int = 2": "other: int = 0"},
+    "swapped fields of a record": {
+        "left: int = 1": 'left: int = field.public(1, was="right")',
+        "right: int = 2": "other: int = 0",
+    },
+    "classes in before": {HOOK: "        self.log.append(str([before.colour == Colour.RED, isinstance(before.row, Row)]))"},
+    "a table from before": {HOOK: "        self.rows = before.rows\n        self.log.append(str(len(before.rows)))"},
+    "a wider type": {
+        "left: int = 1": "left: float = 1.0",
+        HOOK: "        self.log.append(str(self.row.left))\n        self.rows = []",
+    },
+    "merged keys": {
+        'RED = "red"\n    BLUE = "blue"': 'RED = "red"\n    BLUE = "red"',
+        HOOK: "        self.log.append(str(len(before.counts)))\n        self.counts = {}\n        self.colour = Colour.RED",
+    },
+}
+
+
+@pytest.mark.parametrize("upgrade", UPGRADES)
+def probe_upgrade(upgrade):
+    document, ann = start(VERSION_1)
+    source = "from cluster import Before" + VERSION_1.replace("version=1", "version=2")
+    for old, new in UPGRADES[upgrade].items():
+        source = f"{source}{HOOK}{new}\n" if old is HOOK else source.replace(old, new)
+    source = source.replace("self.second, ", "").replace("self.row.right, ", "")
+    document.deploy(program(source))
+    attempt(ann.show)
+
+
+@releases(5, 8)
+def probe_every_format_in_one_history():
+    pins = [*range(1, RELEASE + 1), None, 3]
+    versions = [program(VERSION_1.replace("version=1", f"version={number}"), pin=pin) for number, pin in enumerate(pins, 1)]
+    document = versions[0].simulate(by=ANN)
+    for version in versions:
+        document.deploy(version)
+        document.visitor(ANN).show()
+
+
+@releases(7)
+def probe_claims_after_an_upgrade():
+    source = """
+        from cluster import Identity
+
+        class Desk(Document, version=1):
+            gate = anyone
+            visits: int = 0
+
+            @on.identify
+            def admit(self, ctx: Command, user: Identity) -> None:
+                self.visits += 1
+        """
+    document, ann = start(source)
+    issued = document.now
+    ann.identify(email="ann@example.com", issued=issued)
+    document.deploy(program(source.replace("version=1", "version=2")))
+    ann.identify(email="ann@example.com", issued=issued)
