@@ -73,7 +73,7 @@ def view(room):
 
 def list_keys(room):
     core = room.node.core
-    secure = Mock(space=core.metadata.space)
+    secure = Mock(space=core.metadata.space, suspends=core.metadata.suspends)
     secure.current.access.allows.return_value = False
     check_may_list(secure, core.programs, core.clients.streams._gates, room.document.space, ANN)
 
