@@ -11,7 +11,6 @@ answers.py       converts outcomes and session verdicts into responses
 aborts.py        the effect of a command that is interrupted, or that the log aborts or isolates
 deliveries.py    deduplicates messages between documents
 upgrades.py      upgrades a document to newer code
-suspension.py    refuses operations on documents whose code is from an earlier release
 repairs.py       applies an operator's patch to a document
 repeats.py       records failed commands that nobody retries, and repeats or dismisses them
 thaws.py         unfreezes a document with the state that an operator chose

@@ -127,7 +127,7 @@ class MetadataCache:
         return self.space(space).code_for(key)
 
     def suspends(self, program: Program | None) -> bool:
-        """Whether code may only replay history and carry documents forward (see `cluster.shard.apply.suspension`).
+        """Whether code may only replay history and carry documents forward (see `cluster.shard.faults.suspension`).
 
         That holds for all code in an earlier format once the upgrade is finished, and at once for code that exposes data.
         """

@@ -29,7 +29,7 @@ from cluster.node.core.clients.listings import check_may_list
 from cluster.node.core.clients.permits import Permit, Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
-from cluster.shard.apply.suspension import suspended_error
+from cluster.shard.faults.suspension import suspended_error
 from cluster.shard.reads.changes import PUBLIC
 from cluster.shard.reads.totals import PartialResult
 from cluster.shard.refusals import failure_for_clients

@@ -22,7 +22,7 @@ from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.ids import Principal, ShardId
-from cluster.shard.apply.suspension import suspended_error
+from cluster.shard.faults.suspension import suspended_error
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import ShardMap
 from cluster.shard.model.code.program_cache import ProgramCache

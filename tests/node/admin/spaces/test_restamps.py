@@ -255,7 +255,7 @@ async def test_code_that_is_known_to_expose_data_is_suspended_before_the_upgrade
 async def test_old_code_enters_a_cluster_only_as_stored_and_serves_once_it_is_restamped():
     cluster = Cluster()
     old = stored(bundle.from_source(NOTE, name="note"), 6, pinned=False).encode()
-    with pytest.raises(InvalidBundle, match="update the CLI"):
+    with pytest.raises(InvalidRequest, match="update the CLI"):
         await cluster.call("DeploySpace", space="note", bundle=old)
 
     await cluster.call("FinishUpgrade")
@@ -264,3 +264,11 @@ async def test_old_code_enters_a_cluster_only_as_stored_and_serves_once_it_is_re
     assert (await cluster.call("DeploySpace", space="note", restamp=True))["changed"]
     assert not (await cluster.call("DeploySpace", space="note", restamp=True))["changed"]
     assert cluster.run(Kind.CREATE) is None
+
+
+async def test_the_node_checks_new_code_even_if_a_client_has_encoded_it():
+    open_by_default = (
+        "from moot import anyone\nfrom moot.yjs.ydocument import YDocument\n\nclass Note(YDocument):\n    gate = anyone\n"
+    )
+    with pytest.raises(InvalidBundle, match="does not override may_read"):
+        await Cluster().deploy(open_by_default)
