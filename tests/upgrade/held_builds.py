@@ -1,8 +1,9 @@
-"""The `sitecustomize` module of a node whose index builds make no progress while its directory has the file `HELD`."""
+"""The `sitecustomize` module of a node with a new index format, whose builds stall while its directory has the file `HELD`."""
 
 import time
 from pathlib import Path
 
+from cluster.shard.indexes import validity
 from cluster.shard.indexes.indexer import Indexer
 
 fill = Indexer._fill
@@ -17,3 +18,4 @@ def fill_unless_held(indexer, *arguments):
 
 
 Indexer._fill = fill_unless_held
+validity.INDEX_FORMAT += 1

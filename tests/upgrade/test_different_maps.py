@@ -20,7 +20,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", LAST_THAT_FOR
 
 KEYS = [f"k{number}" for number in range(24)]
 SOURCE = """
-# moot: edition = "0.7"
 from moot import Command, Document, anyone, field, on
 
 class Tally(Document, on_missing="create"):
@@ -101,8 +100,6 @@ async def test_the_exports_of_all_nodes_have_every_acknowledged_write(tmp_path, 
         await start(code)
         await live.deploy_as(release.version, "tally", tmp_path / "tally.py", pinned=False)
         acknowledged = set().union(*await asyncio.gather(*(write_through(live, node) for node in live.nodes)))
-        too_old = await moot(live, "space", "export", "tally", "n1.jsonl", "--node", "n1")
-        assert (too_old.code, "upgrade all nodes" in too_old.err) == (4, True)
         await live.kill_all()
         first = live.nodes[0]
         copy = shutil.copytree(live.local.data_path(first), tmp_path / "copy")

@@ -5,60 +5,22 @@ from __future__ import annotations
 import asyncio
 import shutil
 from pathlib import Path
-from types import ModuleType
 
 import pytest
 
 from chaos.bench.search.seeding import SOURCE, SPACE
 from chaos.live.processes import until
 from cluster import health
-from cluster.foundation.session.operations import Kind
-from cluster.shard.indexes.validity import claim_indexes
-from cluster.shard.storage.engine import Family
 from cluster.tools.local import launcher
-from tests.node.core.alarm_cluster import authored
 from tests.upgrade.mixed_cluster import MixedCluster
-from tests.upgrade.release import files, packed, peer_releases
-from tests.upgrade.searched_notes import MEMBER, SearchedNotes, is_indexed, keys_with, word_of
+from tests.upgrade.release import peer_releases
+from tests.upgrade.searched_notes import MEMBER, SearchedNotes, is_indexed, word_of
 
 pytestmark = pytest.mark.slow
 
-NOTES = 300
-"""Enough to fill any block or buffer of postings."""
 SHARDS = 3
 LOOKS = 30
 """The searches during each build. With their pauses, they outlast the time that a building leader takes to hand over."""
-
-
-def released_validity(version):
-    """The module with which a release discards the indexes of another format."""
-    (release,) = (each for each in packed() if each.version == version)
-    module = ModuleType("validity")
-    exec(files(release.archive.read_bytes())["cluster/shard/indexes/validity.py"], vars(module))
-    return module
-
-
-def test_release_0_7_deletes_every_key_that_the_current_indexes_have_written():
-    """It could not update such a key, so the words of a document that it erases would stay there."""
-    world, client = authored(SPACE, SOURCE.read_text(), nodes=1, shards=2, replication_factor=1)
-    for number in range(NOTES):
-        note = {"title": "a", "text": word_of(number).upper(), "members": [MEMBER]}
-        client.result(Kind.CREATE, str(number), payload=note, space=SPACE)
-    (node,) = world.nodes.values()
-    for number in range(3):
-        client.result(Kind.SEND, str(number), "write", {"text": word_of(NOTES + number).upper()}, space=SPACE)
-        client.result(Kind.QUERY, "", "Pages", b"", space=SPACE)
-        for replica in node.core.replicas.values():
-            replica.save_all(node.core._turn)
-        world.run(300)
-    assert not claim_indexes(node.engine, 1)
-    assert keys_with(node.engine, "xjvkw")
-
-    assert released_validity("0.7.0").claim_indexes(node.engine, 2)
-
-    assert keys_with(node.engine, "xjvkw") == []
-    assert list(node.engine.scan(Family.WAITS, b"", b"\xff" * 16)) == [], "a key may also have an encoded word"
-    assert claim_indexes(node.engine, 3), "the next upgrade discards what that release has written"
 
 
 @pytest.mark.extended

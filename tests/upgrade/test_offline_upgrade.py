@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+import cluster
 from chaos.live.load import LEDGER
 from chaos.live.processes import until
-from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
 from tests.upgrade.release import Release, earlier_releases, peer_releases
 
@@ -31,7 +31,9 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
             assert (await client.send("ledger", "first", "append", {"number": number})).position.index == number + 1
 
     async def is_rejected() -> bool:
-        return f"requires {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION_MAX}" in live.local.log_path(forgotten).read_text()
+        return (
+            f"stop all nodes, and restart them with release {cluster.__version__}" in live.local.log_path(forgotten).read_text()
+        )
 
     async with live:
         await live.deploy_as(release.version, "ledger", LEDGER, pinned=False)
@@ -50,7 +52,7 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
         live.code = code
         live.link(forgotten)
         live.local.start(forgotten)
-        await until(is_rejected, "the older node logs which versions the cluster requires")
+        await until(is_rejected, "the older node logs the remedy")
         await live.kill(forgotten)
 
         live.code = None

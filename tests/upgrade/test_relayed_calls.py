@@ -10,14 +10,13 @@ import pytest
 import cluster
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.status import overview_data
-from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.release import Release, peer_releases
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("release", share(peer_releases(), 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 async def test_calls_are_relayed_between_releases(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,12 +19,8 @@ from chaos.live.load import LEDGER, Load
 from chaos.live.processes import until
 from chaos.plans.topology import Topology
 from cluster.client import Client
-from cluster.documents.deploy.bundle import FORMAT
-from cluster.errors import InvalidBundle
 from tests.end_to_end.clusters import soon
-from tests.seeds import share
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
-from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, peer_releases
 from tests.upgrade.searched_notes import SearchedNotes, is_indexed, word_of
 
@@ -33,7 +29,6 @@ pytestmark = pytest.mark.slow
 SHOWCASE = Path(__file__).with_name("showcase.py")
 KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
-SEARCH_FORMAT = 6
 REMINDED_AFTER_MS = 700
 """So that alarms ring on other nodes, and other releases, than they were set on."""
 
@@ -47,7 +42,7 @@ async def remind(client: Client, key: str, promised: list[int]) -> None:
         await asyncio.sleep(0.1)
 
 
-@pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 def test_a_cluster_is_upgraded_and_rolled_back_under_load(
     tmp_path: Path, release: Release, code: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -62,49 +57,40 @@ def test_a_cluster_is_upgraded_and_rolled_back_under_load(
 
 async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> None:
     """earlier: the release whose code is in `code`."""
-    known = samples_of(earlier)["versions"]["bundle"]
     async with live:
         await live.deploy_as(earlier, "ledger", LEDGER)
         await live.deploy_as(earlier, "showcase", SHOWCASE)
         async with live.client(principal="ann@acme") as client, Load(live, KEYS, clients=2, in_flight=1) as load:
-            notes = SearchedNotes(live, client) if known >= SEARCH_FORMAT else None
-            if notes:
-                await live.deploy_as(earlier, seeding.SPACE, seeding.SOURCE)
-                await notes.create()
+            notes = SearchedNotes(live, client)
+            await live.deploy_as(earlier, seeding.SPACE, seeding.SOURCE)
+            await notes.create()
             promised: list[int] = []
             reminding = asyncio.create_task(remind(client, "vitrine", promised))
             await live.restart_each(live.nodes, None, load)
             await check_replicas(live)
-            if notes:
-                await notes.change()
+            await notes.change()
             await live.restart_each(live.nodes[:1], code, load)
-            if notes:
-                await notes.check()
+            await notes.check()
 
             async def releases_are_shown() -> None:
                 assert await releases_of(live) == [earlier, cluster.__version__, cluster.__version__]
 
             await soon(releases_are_shown)
-            if known < FORMAT:
-                with pytest.raises(InvalidBundle, match=rf"upgrade all nodes|format {FORMAT} is not (known|supported)"):
-                    await live.deploy("newer", SHOWCASE)
-            else:
-                await live.deploy("newer", SHOWCASE)
-                await client.send("newer", "vitrine", "show", {"name": "vase", "number": 100})
-                await check_replicas(live, ("newer", "vitrine"))
+            await live.deploy("newer", SHOWCASE)
+            await client.send("newer", "vitrine", "show", {"name": "vase", "number": 100})
+            await check_replicas(live, ("newer", "vitrine"))
             await live.restart_each(live.nodes[1:], code, load)
             assert not reminding.done(), reminding.exception()
             reminding.cancel()
             await load.settle()
             assert await load.verify() > 0
             await until(lambda: all_rung(client, len(promised)), "every alarm has rung")
-            if notes:
-                await erase_and_upgrade_again(live, notes)
+            await erase_and_upgrade_again(live, notes)
         await check_replicas(live)
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", share(peer_releases()[::-1], 1), indirect=True, ids=lambda release: release.version)
+@pytest.mark.parametrize("release", peer_releases(), indirect=True, ids=lambda release: release.version)
 async def test_a_cluster_in_three_regions_is_upgraded_under_load(tmp_path, release, code, monkeypatch):
     """Nodes behave differently once they measure a long round trip, so old ones must cope with more than on loopback."""
     live = MixedCluster(tmp_path / "cluster", shards=2)
