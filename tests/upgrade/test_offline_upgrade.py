@@ -9,7 +9,9 @@ import pytest
 import cluster
 from chaos.live.load import LEDGER
 from chaos.live.processes import until
+from cluster.documents.deploy.restamping import RESTAMP_FROM
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
+from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, earlier_releases, peer_releases
 
 pytestmark = pytest.mark.slow
@@ -26,9 +28,10 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
     live.code, live.patch = code, monkeypatch
     *upgraded, forgotten = live.nodes
 
-    async def append(number: int) -> None:
+    async def append(number: int, upgrades: int = 0) -> None:
         async with live.client(*upgraded) as client:
-            assert (await client.send("ledger", "first", "append", {"number": number})).position.index == number + 1
+            answer = await client.send("ledger", "first", "append", {"number": number})
+        assert answer.position.index == 1 + number + upgrades
 
     async def is_rejected() -> bool:
         return (
@@ -59,8 +62,10 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
         live.link(forgotten)
         live.local.start(forgotten)
         await live.healthy()
+        if samples_of(release.version)["versions"]["bundle"] < RESTAMP_FROM:
+            await live.deploy("ledger", LEDGER)
         await until(lambda: live.ask(forgotten, "FinishUpgrade"), "the upgrade is finished")
-        await append(3)
+        await append(3, upgrades=1)
         await until(lambda: same_record(live, "ledger", "first"), "equal replicas")
         assert await none_halted(live)
     assert [error for node in upgraded for error in live.errors(node)] == []

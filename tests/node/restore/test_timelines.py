@@ -9,6 +9,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
 from cluster.node.restore.planning.gaps import end_system_before_gap
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.messages import Configuration
 from cluster.shard.archive.names import BASES, CODE, LOGS, NODES
@@ -312,6 +313,7 @@ def test_a_gap_from_before_a_recovery_is_reported_until_the_next_base(has_progre
     assert node.core.archiver.cut == []
 
 
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed() -> None:
     world, store, client = started()
     add(client, store, 3)
@@ -322,7 +324,7 @@ def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed(
     seen = world.client(NODE).insist(Kind.SEND, "a", "add", {"amount": 77})
     after = restored(store)
     assert 1 << 32 < seen.epoch < after.client().insist(Kind.SEND, "a", "add", {"amount": 5}).epoch < 1 << 53
-    assert after.nodes[NODE].core.metadata.current.protocol == 4
+    assert after.nodes[NODE].core.metadata.current.protocol == PROTOCOL_VERSION_MIN, "a restore finishes no upgrade"
 
 
 def test_only_objects_with_timeline_numbers_have_format_2() -> None:

@@ -59,12 +59,12 @@ async def test_a_node_reports_its_state_and_activity(tmp_path: Path) -> None:
         await live.deploy("ledger", LEDGER)
 
         async def settled() -> dict[str, float] | None:
-            """A new cluster of one runs four commands: creation, the initial version, registration and the deployment.
+            """A new cluster of one runs three commands: creation, registration and the deployment.
 
             On a busy machine the deployment is not the last.
             """
             metrics = await asyncio.to_thread(read, port)
-            return metrics if metrics["moot_commands_applied_total"] == 4 else None
+            return metrics if metrics["moot_commands_applied_total"] == 3 else None
 
         before = await until(settled, "the node is registered")
         assert before is not None
