@@ -10,6 +10,7 @@ from cluster.errors import InvalidRequest
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.spaces.commits import commit_deployment, fetch_bundle, programs_of, wait_until_known
 from cluster.shard.model.code.deployments import Space
+from cluster.shard.system.spaces import RESTAMPS_PROTOCOL_VERSION
 
 
 class Obstacle(NamedTuple):
@@ -41,15 +42,30 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
 
     stored = await fetch_bundle(context, space.code_hash)
     reason = await context.code.run_long(lambda: find_obstacle(stored, context.code.loader.load))
-    if reason:
-        return Obstacle(name, reason, f"test its source with this release, and deploy it: moot space deploy {name} FILE")
-    return None
+    if not reason:
+        return None
+
+    version = f" as version {space.version_max + 1}, because of a rollback" if _is_behind(space) else ""
+    return Obstacle(name, reason, f"test its source with this release, and deploy it{version}: moot space deploy {name} FILE")
+
+
+def may_keep_version(context: AdminContext, space: Space) -> bool:
+    """Return whether the system document accepts the version of a space's latest code for its restamped code."""
+    return not _is_behind(space) or context.core.metadata.current.protocol >= RESTAMPS_PROTOCOL_VERSION
+
+
+def _is_behind(space: Space) -> bool:
+    """Return whether a rollback has left a space below its highest version."""
+    return space.all_deployments[-1].version < space.version_max
 
 
 async def restamp(context: AdminContext, space: Space) -> None:
     """Restamp an outdated space. Raises InvalidRequest if there is an obstacle, or if the space has changed meanwhile."""
     if obstacle := await check_space(context, space):
         raise InvalidRequest(str(obstacle))
+    if not may_keep_version(context, space):
+        reason = "it was rolled back, and the upgrade of this cluster is unfinished"
+        raise InvalidRequest(str(Obstacle(space.name, reason, "run: moot node finish-upgrade")))
 
     bundle = restamped(await fetch_bundle(context, space.code_hash))
     program = await context.code.run_long(lambda: context.code.loader.load(bundle))

@@ -154,6 +154,33 @@ async def test_a_rolled_back_space_is_restamped_and_cannot_return_to_old_code():
         await cluster.deploy(NOTE + "# changed")
 
 
+async def with_rolled_back_note(format):
+    cluster = await with_note(format=format)
+    await cluster.store(version(2), format)
+    await cluster.call("RollbackSpace", space="note")
+    return cluster
+
+
+async def test_the_remedy_for_a_rolled_back_space_names_the_version_that_its_source_needs():
+    cluster = await with_rolled_back_note(3)
+    with pytest.raises(InvalidRequest, match="deploy it as version 3"):
+        await cluster.call("FinishUpgrade")
+
+    same = bundle.from_source(NOTE, name="note").encode()
+    with pytest.raises(InvalidBundle, match="write version=3"):
+        await cluster.call("DeploySpace", space="note", bundle=same, check_only=True)
+    await cluster.deploy(version(3))
+    assert await cluster.call("FinishUpgrade") == {"changed": True}
+
+
+async def test_a_rolled_back_space_that_is_imported_during_an_upgrade_is_restamped_when_that_is_finished():
+    cluster = await with_rolled_back_note(6)
+    with pytest.raises(InvalidRequest, match="run: moot node finish-upgrade"):
+        await cluster.call("DeploySpace", space="note", restamp=True)
+    await cluster.call("FinishUpgrade")
+    assert cluster.run(Kind.READ)["left"] == 1
+
+
 async def roll_back_without_return(cluster):
     converts = FAILING.replace("raise ValueError", "self.left = 'one'")
     await cluster.store(version(2).replace("left: int = field.public(1)", 'left: str = field.public("")') + converts)
