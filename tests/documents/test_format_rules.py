@@ -183,23 +183,7 @@ NEWLY_ACCEPTED = [
         source(top="class Named:\n    names: list[str] = field.public()", bases="Named, Document"),
         "base-class: a base class allows undeclared attributes on the document",
     ),
-    (
-        rules.ENTRY_CLASS_SEARCH,
-        source(top="class Base(Document):\n    pass", bases="Base"),
-        "entry: there are 2 document classes",
-    ),
-    (
-        rules.QUERY_PARAMETERS,
-        source("@read.http('/x')\ndef x(self, page: int = 1) -> str: ..."),
-        "signature: page is neither `request: Request` nor a path parameter of type str or int",
-    ),
-    (
-        rules.QUERY_PARAMETERS,
-        source("@read.http('/x/{n}')\ndef x(self, n: int | None) -> str: ..."),
-        "signature: n is neither `request: Request` nor a path parameter of type str or int",
-    ),
     (rules.PUBLIC_LISTINGS, source("listing = anyone"), "gate: there are two gates"),
-    (rules.POLICY_RESOLUTION, source(gate=POLICY + "gate = read.gate(sees)\n"), "gate: there are two gates"),
     (rules.IDENTITY_CLAIMS, source(top="from moot import Identity"), "import: moot.Identity is not available to documents"),
 ]
 
@@ -613,6 +597,29 @@ def test_code_can_observe_that_its_format_lacks_an_option(rule, call):
     top += f"def probe():\n    try:\n        {call}\n    except TypeError:\n        return 'missing'\n    return 'present'\n"
     code = handler("return FOUND", top=f"{top}FOUND = probe()")
     assert [created(code, format).answer("go") for format in (rule - 1, rule)] == ["missing", "present"]
+
+
+@pytest.mark.parametrize(("rule", "kind"), [(rules.EXTENDED_FIELD_TYPES, "OrderedSet[float]"), (rules.ENUM_VALUES, "Mixed")])
+def test_a_handler_can_observe_that_its_format_lacks_a_type(rule, kind):
+    body = f"try:\n    request.json({kind})\nexcept TypeError:\n    return 'missing'\nexcept Refused:\n    return 'present'"
+    route = f"@on.http('/x')\ndef x(self, ctx: Command, request: Request) -> str:\n{indent(body, '    ')}"
+    code = source(route, "from enum import Enum\nclass Mixed(Enum):\n    A = 1\n    B = 'b'")
+    answers = [requested(created(code, format), "/x", text="no JSON").answer for format in (rule - 1, rule)]
+    assert [json.loads(answer)["text"] for answer in answers] == ["missing", "present"]
+
+
+def test_a_field_of_the_first_format_may_have_a_type_named_final():
+    code = source("last: 'Final' = field.public(Final())", "class Final(Record):\n    n: int = 0")
+    assert created(code.replace("ClassVar, Final,", "ClassVar,"), rules.FROZEN_CONSTANTS - 1).view() == {"last": {"n": 0}}
+
+
+def test_the_first_format_can_read_an_error_message_through_a_principal():
+    body = "try:\n    self.rows.remove(Row())\nexcept KeyError as error:\n    return str(Principal(error, 'a'))"
+    assert created(handler(body, TABLE, ROW), rules.DETAILED_ERRORS - 1).answer("go") == "None@a"
+
+
+def test_one_gate_may_have_two_names():
+    assert problems(source(gate=POLICY + "gate = read.gate(sees)\n"), rules.POLICY_RESOLUTION) == []
 
 
 def test_a_decorator_explains_that_it_needs_a_function():

@@ -8,19 +8,17 @@ from cluster.documents.api.document import Document
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.used_names import reachable_names
 from cluster.documents.deploy.importer import BundleModules, defined_in
-from cluster.documents.stored_formats.rules import ENTRY_CLASS_SEARCH
 
 
-def document_class(modules: BundleModules, entry: str, wanted: str, semantics: int) -> type[Document] | Finding:
+def document_class(modules: BundleModules, entry: str, wanted: str) -> type[Document] | Finding:
     """Return the class to deploy, or a finding that explains why there is none. For `entry` and `wanted`, see `Analysis`."""
     classes = defined_in(modules.modules[entry], Document)
     if wanted and wanted in classes:
         return classes[wanted]
-    if semantics >= ENTRY_CLASS_SEARCH:
-        elsewhere = [found for module in modules.modules.values() if wanted in (found := defined_in(module, Document))]
-        if len(elsewhere) == 1:  # `drawing:Lobby`, which is in drawing/lobby.py
-            return elsewhere[0][wanted]
-        classes = _without_bases(classes)
+    elsewhere = [found for module in modules.modules.values() if wanted in (found := defined_in(module, Document))]
+    if len(elsewhere) == 1:  # `drawing:Lobby`, which is in drawing/lobby.py
+        return elsewhere[0][wanted]
+    classes = _without_bases(classes)
     if not wanted and len(classes) == 1:
         return next(iter(classes.values()))
     reason = f"there is no document class {wanted}" if wanted else f"there are {len(classes)} document classes"

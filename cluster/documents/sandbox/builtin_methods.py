@@ -128,7 +128,7 @@ def guarded_method(value: Any, name: str) -> Any:
             guard = _GUARDS.get(base, {}).get(name)
             if guard is not None and name not in kind.__dict__:
                 return MethodType(guard, value)
-    elif name == "_replace" and isinstance(value, tuple) and METER.semantics >= PYTHON_LIBRARY:
+    elif name == "_replace" and isinstance(value, tuple):
         return MethodType(_replace_fields, value)
     elif callable(value) and value in TYPES_BY_GUARD:
         return _of_type(TYPES_BY_GUARD[value], name)

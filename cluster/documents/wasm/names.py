@@ -7,8 +7,6 @@ import unicodedata
 from inspect import Parameter
 from typing import Any, Final
 
-from cluster.documents.stored_formats.rules import EXTENDED_MANIFESTS
-
 WORDS: Final = frozenset(word for word in keyword.kwlist if word.islower())
 """The Python keywords that are nevertheless allowed as names of fields, functions and arguments."""
 
@@ -22,12 +20,9 @@ def check_name(name: str) -> None:
         raise ValueError(f"{name!r} is a Python keyword: choose another name")
 
 
-def check_member(name: str, semantics: int) -> None:
-    """Like `check_name`, but allows keywords from format 3 on, because members can be accessed by string.
-
-    semantics: the bundle's format.
-    """
-    if name not in WORDS or semantics < EXTENDED_MANIFESTS:
+def check_member(name: str) -> None:
+    """Like `check_name`, but allows keywords, because members can be accessed by string."""
+    if name not in WORDS:
         check_name(name)
 
 

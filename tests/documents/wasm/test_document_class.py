@@ -63,7 +63,6 @@ def run(document, channel, payload):
 @pytest.mark.parametrize(
     ("format", "changes", "reason"),
     [
-        (3, {"messages": {"pass": {}}}, "'pass' is a Python keyword"),
         (3, {"messages": {"say": {"args": {"before": "int"}}}}, "cannot be named before"),
         (3, {"views": {"pair": {"result": "tuple[list[int], int]"}}}, "views.pair"),
         (4, {"messages": {"say": {"args": {"a": {"type": "int", "default": 0}, "b": "int"}}}}, "messages.say"),
