@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.tools.local import launcher
 from cluster.tools.local.local_cluster import LocalNode
 from cluster.tools.status.status import overview_data
+from tests.cli.terminal import TIMEOUT_S, environment
 from tests.stored_bundles import stored
 from tests.upgrade.record import samples_of
 
@@ -59,6 +62,12 @@ class MixedCluster(LiveCluster):
             self.local.start(node)
             await self.healthy()
             await load.flows()
+
+
+def run_release(code: Path, *arguments: object) -> None:
+    """Run a command that must succeed with the CLI of the release in `code`."""
+    command = [sys.executable, "-m", "cluster", *map(str, arguments)]
+    subprocess.run(command, cwd=code, env=environment(), stdin=subprocess.DEVNULL, check=True, timeout=TIMEOUT_S)
 
 
 async def releases_of(live: LiveCluster) -> list[str]:

@@ -139,7 +139,7 @@ async def operated_cluster(
     **settings: str,
 ) -> AsyncIterator[OperatedCluster]:
     """Run a cluster of an earlier release, with the space of the load and with tokens for ann@acme and `users`."""
-    live = kind(folder / "cluster", _complete_code(version, folder), patch, settings)
+    live = kind(folder / "cluster", complete_code(version, folder), patch, settings)
     secrets = live.local.secrets_path
     secrets.write_text(await live.moot("secrets", "create", connected=False))
     async with live:
@@ -159,7 +159,7 @@ async def operated_cluster(
         yield live
 
 
-def _complete_code(version: str, folder: Path) -> Path:
+def complete_code(version: str, folder: Path) -> Path:
     """Unpack a release from its commit, because the packed code lacks modules that its CLI imports."""
     (commit,) = (each.commit for each in packed() if each.version == version)
     archive = folder / "release.tar"
