@@ -643,9 +643,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FinishUpgrade(self, request, context):
-        """Finishes an upgrade: the cluster rejects nodes of older releases from then on, and moves the code of every space to the
-        current bundle format. Returns INVALID_ARGUMENT (reason INVALID_REQUEST), and changes nothing, while a node does not respond,
-        a node or router runs an older release, or the author of a space must deploy it first.
+        """Finishes an upgrade: the cluster requires the release of the serving node from then on, and moves the code of every space
+        to the current bundle format. Returns INVALID_ARGUMENT (reason INVALID_REQUEST), and changes nothing, while a node does not
+        respond, a node or router runs an older release, or the author of a space must deploy it first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

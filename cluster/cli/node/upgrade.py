@@ -10,7 +10,7 @@ from cluster.cli.output import changing, if_json, say
 def finish_upgrade(cluster: Cluster) -> None:
     """Finish an upgrade after all nodes and routers run this release.
 
-    The cluster rejects nodes of older releases from then on, so you can no longer downgrade. The code of every space moves to
+    The cluster requires this release from then on, so you can no longer downgrade. The code of every space moves to
     this release's rules, without a new version or an outage. If the author of a space must deploy it first, the command names
     the space and the remedy, and changes nothing.
 
