@@ -34,7 +34,9 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
     """Return what prevents restamping an outdated space, if anything."""
     name = space.name
     if len(space.served_codes) > 1:
-        remedy = f"deploy the new code to all documents, or run: moot space rollback {name}"
+        remedy = f"deploy the new code to all documents: moot space deploy {name} FILE"
+        if await _may_roll_back(context, space):
+            remedy += f"; or run: moot space rollback {name}"
         return Obstacle(name, "a gradual rollout is unfinished", remedy)
     if space.predecessors(b"") != [space.code_hash]:
         reason = "documents may still have rolled-back code, which they cannot leave without an upgrade hook"
@@ -52,6 +54,14 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
 def may_keep_version(context: AdminContext, space: Space) -> bool:
     """Return whether the system document accepts the version of a space's latest code for its restamped code."""
     return not _is_behind(space) or context.core.metadata.current.protocol >= RESTAMPS_PROTOCOL_VERSION
+
+
+async def _may_roll_back(context: AdminContext, space: Space) -> bool:
+    target = space.behind()
+    if target is None:
+        return False
+    (program,) = await programs_of(context, target.code_hash)
+    return not context.core.metadata.suspends(program)
 
 
 def _is_behind(space: Space) -> bool:

@@ -181,6 +181,18 @@ async def test_a_rolled_back_space_that_is_imported_during_an_upgrade_is_restamp
     assert cluster.run(Kind.READ)["left"] == 1
 
 
+async def test_the_remedy_for_an_imported_rollout_is_no_rollback_to_suspended_code():
+    cluster = Cluster()
+    await cluster.call("FinishUpgrade")
+    await cluster.store(NOTE)
+    await cluster.store(version(2), plan={"percent": 10})
+    with pytest.raises(InvalidRequest, match=r"to all documents: moot space deploy note FILE$"):
+        await cluster.call("DeploySpace", space="note", restamp=True)
+
+    await cluster.deploy(version(2))
+    assert cluster.run(Kind.CREATE) is None
+
+
 async def roll_back_without_return(cluster):
     converts = FAILING.replace("raise ValueError", "self.left = 'one'")
     await cluster.store(version(2).replace("left: int = field.public(1)", 'left: str = field.public("")') + converts)
