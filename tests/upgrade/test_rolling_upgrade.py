@@ -1,4 +1,4 @@
-"""Tests for a rolling upgrade from an earlier release, and a rolling downgrade, while clients use the cluster."""
+"""Tests for a rolling upgrade from an earlier release, its rollback and its finish, while clients use the cluster."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ from chaos.live.load import LEDGER, Load
 from chaos.live.processes import until
 from chaos.plans.topology import Topology
 from cluster.client import Client
-from tests.end_to_end.clusters import soon
+from tests.end_to_end.clusters import run_moot, soon
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, releases_of, same_record
+from tests.upgrade.payouts import OWNER, Payouts, check_replay, must, timeline
 from tests.upgrade.release import Release, peer_releases
 from tests.upgrade.searched_notes import SearchedNotes, is_indexed, word_of
 
@@ -58,8 +59,10 @@ def test_a_cluster_is_upgraded_and_rolled_back_under_load(
 async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> None:
     """earlier: the release whose code is in `code`."""
     async with live:
-        await live.deploy_as(earlier, "ledger", LEDGER)
+        await live.deploy_as(earlier, "ledger", LEDGER, pinned=False)
         await live.deploy_as(earlier, "showcase", SHOWCASE)
+        payouts = Payouts(earlier)
+        await payouts.write(live)
         async with live.client(principal="ann@acme") as client, Load(live, KEYS, clients=2, in_flight=1) as load:
             notes = SearchedNotes(live, client)
             await live.deploy_as(earlier, seeding.SPACE, seeding.SOURCE)
@@ -78,15 +81,48 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
             await soon(releases_are_shown)
             await live.deploy("newer", SHOWCASE)
             await client.send("newer", "vitrine", "show", {"name": "vase", "number": 100})
-            await check_replicas(live, ("newer", "vitrine"))
+            await deploy_over_unpinned_code(live, payouts)
+            await check_replicas(live, ("newer", "vitrine"), ("plain", "busy"))
             await live.restart_each(live.nodes[1:], code, load)
+            assert (await client.read("plain", "idle")).value == payouts.view("plain")
+            await check_replicas(live, ("plain", "idle"))
             assert not reminding.done(), reminding.exception()
             reminding.cancel()
             await load.settle()
             assert await load.verify() > 0
             await until(lambda: all_rung(client, len(promised)), "every alarm has rung")
             await erase_and_upgrade_again(live, notes)
+        await finish_under_load(live)
+        await payouts.check(live)
         await check_replicas(live)
+
+
+async def deploy_over_unpinned_code(live: MixedCluster, payouts: Payouts) -> None:
+    """Deploy unchanged source through an upgraded node, so that older nodes must run it with the current rules."""
+    source = live.local.folder / "payout.py"
+    source.write_text(payouts.sources["plain"])
+    done = await run_moot(live, "space", "deploy", "plain", str(source), at=live.nodes[-1])
+    assert done.json.get("changed"), done.out
+    async with live.client(principal=OWNER) as client:
+        await client.send("plain", "busy", "describe")
+
+
+async def finish_under_load(live: MixedCluster) -> None:
+    """Finish the upgrade, which restamps the ledgers. The load fails if a write or a watch meets suspended code."""
+    (before,) = await timeline(live, "ledger")
+    async with Load(live, ["second"], clients=3, in_flight=2) as load:
+        await must(live, "node", "finish-upgrade")
+        await load.flows()
+        await load.watches_advance()
+        await load.settle()
+        assert await load.verify() > 0
+
+    for key in (*KEYS, "second"):
+        async with live.client() as client:
+            await client.read("ledger", key)
+        await until(partial(same_record, live, "ledger", key), f"equal replicas of ledger/{key}")
+        assert (await live.inspect(await live.leader_of("ledger", key), "ledger", key)).code_hash != before[0]
+        await check_replay(live, f"ledger/{key}")
 
 
 @pytest.mark.extended

@@ -118,7 +118,7 @@ def check_log(live):
 
 
 async def follow_remedy(live, said, space, source, folder):
-    """Deploy the source of a space as a message says. Only a rollback may need another version, as it does for any deployment."""
+    """Deploy the source of a space as a message says. It needs another version only after a rollback."""
     remedy = re.search(rf"deploy it(?: as version (\d+), because of a rollback)?: moot space deploy {space} FILE", said)
     assert remedy, said
     version = (await timeline(live, space))[-1][1]
@@ -188,7 +188,7 @@ async def test_an_export_serves_in_a_new_cluster(stored, tmp_path):
 
 @releases_from(OLDEST.version)
 async def test_stored_code_moves_to_a_new_cluster_in_exports_of_the_current_release(stored, tmp_path):
-    """Code that needs its author is exported as it was stored. Other code is restamped, while its documents still lag behind."""
+    """Code that needs its author is exported as it was stored. Other code is restamped, but its documents lag behind."""
     payouts = stored.payouts
     async with upgraded_cluster(stored) as live:
         await moot_prints(live, "node", "finish-upgrade")
