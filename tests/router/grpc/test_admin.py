@@ -90,6 +90,8 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
                     "plan": None,
                     "drop_fields": False,
                     "hosts": [],
+                    "as_stored": False,
+                    "restamp": False,
                 },
             )
         ]

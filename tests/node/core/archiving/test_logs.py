@@ -170,7 +170,7 @@ def test_a_part_ends_at_a_discontinuity_in_the_log(change: dict[str, object], sh
         shipper.tick(0, 0, lambda: True)
     (upload,) = uploads.take()
     assert [(part.first, part.last) for part, _ in decode_log("", upload.encode(), "")] == shipped
-    assert semantics_of(upload.encode()) == 1, "releases that may come back can read it"
+    assert semantics_of(upload.encode()) == SEMANTICS
 
 
 def test_a_new_leader_resumes_where_its_predecessor_stopped() -> None:

@@ -12,6 +12,7 @@ from cluster.ids import SYSTEM_SHARD, DocumentId
 from cluster.raft.events import Transfer
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals import alarms
@@ -81,12 +82,12 @@ def test_a_cancelled_alarm_does_not_fire_and_a_rearmed_one_fires_at_its_new_time
 def test_an_alarm_whose_handler_fails_is_consumed_and_reported_to_operators() -> None:
     world, client = with_clock()
     send(client, "a", "arm", name="x", after_ms=50, fails=True)
-    before = len(world.records("a", "clock")[0])
+    before = len(decode_record(world.records("a", "clock")[0]).state)
     world.run(2_000)
     assert view(client, "a")["rung"] == []
     leader = leader_of(world, "a")
     assert [(one.channel, one.sender) for one in leader.failures] == [("-alarm", "system:time@moot")]
-    assert len(world.records("a", "clock")[0]) < before
+    assert len(decode_record(world.records("a", "clock")[0]).state) < before
     assert len(set(world.records("a", "clock"))) == 1
 
 

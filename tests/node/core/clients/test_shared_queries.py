@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.views.indexes import Scope
 from cluster.documents.views.measures import AggregateTotal, Amount, Group
 from cluster.errors import CodeMissing
@@ -73,7 +74,7 @@ class Gateway(LoneNode):
         aggregate = SimpleNamespace(admits=denied.__ne__, page=lambda *_: Sum(**page), hides_count=hides_count)
         aggregate.total = lambda hides_count: Sum()
         self.code_hash = self.deploy(b"tally %d" % len(self.programs), stored=False)
-        self.programs[self.code_hash] = SimpleNamespace(aggregates={name: aggregate})
+        self.programs[self.code_hash] = SimpleNamespace(aggregates={name: aggregate}, semantics=FORMAT)
 
     def wait(self, duration_ms=0):
         self.run(self.clients.permits, self.clients.aggregates, self.live, after_ms=duration_ms)

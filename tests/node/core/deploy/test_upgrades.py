@@ -323,6 +323,7 @@ def test_documents_that_cannot_be_reverted_stay_until_the_next_deployment() -> N
     assert code_of(world, "a") == bundle_hash(THIRD)
 
 
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_a_version_that_does_not_increase_is_refused() -> None:
     world, client = started()
     deploy(world, client, SECOND)
