@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+from cluster.shard.model.metadata_cache import MetadataCache
+
 
 def stored(bundle, format, *, pinned=True):
     """The same files in a given format. Without a pin, they have the rules of format 5 at most."""
@@ -18,3 +20,8 @@ def simulate_stored(monkeypatch, format, *, pinned=True):
 
     monkeypatch.setattr(document, "files_of", files_of)
     monkeypatch.setattr(node, "initial_requirement", lambda _: {})  # a new cluster would suspend the code
+
+
+def lift_suspension(monkeypatch):
+    """Let the nodes of this process serve old code, as the release that stored it did."""
+    monkeypatch.setattr(MetadataCache, "suspends", lambda metadata, program: False)

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from cluster.documents.deploy.bundle import Bundle, from_source
+from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied
 from cluster.shard.storage.engine import Family
@@ -175,9 +175,3 @@ def test_files_go_with_the_document_and_history_stays_by_default(room: Simulatio
 def test_an_invalid_period_is_rejected(period: str) -> None:
     with pytest.raises(InvalidBundle, match="at least 10 seconds"):
         BundleLoader().load(from_source(ROOM.replace("timedelta(hours=1)", period)).encode())
-
-
-def test_older_bundle_formats_have_no_period() -> None:
-    bundle = from_source(ROOM)
-    with pytest.raises(InvalidBundle, match="delete_after is not available"):
-        BundleLoader().load(Bundle(bundle.entry, bundle.files, 3).encode())

@@ -34,11 +34,6 @@ class ResolvedScope(NamedTuple):
     doubt: tuple[str, str] | None = None
 
 
-def may_have_scope(bundle: bytes) -> bool:
-    """Whether an encoded bundle may declare a scoped index. Unlike loading it, this is cheap."""
-    return b"measure" in bundle and b"scope" in bundle
-
-
 def resolve_scope(allow: Callable[..., bool], written: str, cls: type[Document], source: type[Document]) -> ResolvedScope:
     """Resolve the policy of an index over the documents of `cls`. Raises ValueError if it is not a policy of a document.
 

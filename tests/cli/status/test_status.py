@@ -43,8 +43,8 @@ async def test_a_space_that_keeps_a_privacy_fault_is_named_with_its_remedy(tmp_p
         nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what} for what in ("one", "two")]}]
         data = (await typed(nodes, tmp_path, "--json")).json
     (finding,) = [each for each in data["findings"] if each["about"] == "privacy"]
-    assert finding["text"] == "space board has privacy bugs from an older release: one (and 1 more)"
-    assert "moot space check board" in finding["next"]
+    assert finding["text"] == "space board: one; two"
+    assert "moot node finish-upgrade" in finding["next"]
     assert data["healthy"]
 
 

@@ -5,7 +5,6 @@ from textwrap import indent
 import pytest
 
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, COUNTED_BYTES_MAX, EXPORT_BYTES_MAX, decode_outline
-from cluster.documents.declaration.scopes import may_have_scope
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import deployed, loaded
 
@@ -55,10 +54,6 @@ def test_only_a_feed_needs_the_audience_of_the_listing():
 def test_a_scope_needs_both_options(measure):
     with pytest.raises(InvalidBundle, match="needs both"):
         program(f"some = measure.{measure}")
-
-
-def test_a_bundle_may_have_a_scope_only_if_it_names_a_measure_and_a_scope():
-    assert [may_have_scope(each) for each in (b"measure", b"scope", b"measure.count(scope=")] == [False, False, True]
 
 
 def test_an_index_whose_policy_could_belong_to_two_spaces_is_reported_and_not_deployable():

@@ -16,7 +16,7 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind, Reply
 from tests.documents.conftest import Stage, handler_source, loaded
 from tests.node.core.alarm_cluster import authored
-from tests.stored_bundles import stored
+from tests.stored_bundles import lift_suspension, stored
 
 BOARD = """
 from cluster import Command, Document, Principal, Record, Refused, Tally, Text, anyone, field, on, read
@@ -108,7 +108,8 @@ class No(Refused):
 
 
 @pytest.mark.parametrize("format", [1, 3, 4])
-def test_neither_an_answer_nor_its_retry_has_hidden_state(format: int) -> None:
+def test_neither_an_answer_nor_its_retry_has_hidden_state(format: int, monkeypatch) -> None:
+    lift_suspension(monkeypatch)
     _, client = authored("board", stored(bundle.from_source(BOARD), format, pinned=False).encode())
     client.result(Kind.CREATE, "a", space="board")
     client.result(Kind.SEND, "a", "hide", {"secret": "SECRET"}, space="board")

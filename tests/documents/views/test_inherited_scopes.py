@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.declaration.scopes import may_have_scope
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.new_code import deployable
@@ -17,6 +16,7 @@ from cluster.documents.views.indexes import Scope
 from cluster.errors import InvalidBundle, PermissionDenied
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.simulate import load
+from tests.stored_bundles import lift_suspension
 
 STORED = json.loads(Path(__file__).with_name("inherited_scopes_0.7.0.json").read_text())
 """Bundles of `desk`, by the argument of `allow=`, as release 0.7.0 encoded them."""
@@ -175,7 +175,8 @@ def test_a_ticket_with_the_key_of_a_team_does_not_decide(team, tmp_path):
 
 
 @pytest.mark.parametrize(("allow", "expected"), [("Team.is_owner", [OWNER]), ("Owned.is_owner", [])])
-def test_deployed_code_stops_disclosing_and_keeps_its_results(team, allow, expected):
+def test_deployed_code_stops_disclosing_and_keeps_its_results(team, allow, expected, monkeypatch):
+    lift_suspension(monkeypatch)
     stored = base64.b64decode(STORED[allow])
     team.node.deploy("tickets", stored)
     for kind, channel in ((Kind.CREATE, ""), (Kind.SEND, "compare")):
@@ -192,6 +193,5 @@ def test_deployed_code_stops_disclosing_and_keeps_its_results(team, allow, expec
 
 def test_the_status_reports_an_index_that_admits_nobody():
     fixed, closed = (base64.b64decode(STORED[allow]) for allow in ("Team.is_owner", "Owned.is_owner"))
-    assert may_have_scope(closed)
     assert "the index admits nobody" in BundleLoader().load(closed).declaration.exposures[0]
     assert not BundleLoader().load(fixed).declaration.exposures

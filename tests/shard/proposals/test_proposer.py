@@ -77,7 +77,9 @@ class Replica:
         self.fanout.reads = self.cache.reads
         waiting = SimpleNamespace(release_all=lambda: self.released.append("all"))
         self.read_server = SimpleNamespace(waiting=waiting, release=self.released.extend, on_applied=lambda *_: None)
-        self.services = SimpleNamespace(scheduler=Scheduler(clock=lambda: self.now_ms), traces=self.parts.traces)
+        self.services = SimpleNamespace(
+            scheduler=Scheduler(clock=lambda: self.now_ms), traces=self.parts.traces, metadata=self.parts.metadata
+        )
         self.window = self.services.scheduler.cost_of(("tally", CommandKind.SEND, "add"))
         factory = SimpleNamespace(new_batcher=lambda replica: self.parts.batcher)
         self.proposer = Proposer(self, factory, SimpleNamespace(keep=lambda now_ms, wall_ms: 1_000))

@@ -1,6 +1,7 @@
 """Tests which deployments an export contains, and how an import repeats them."""
 
 import io
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -66,7 +67,8 @@ async def test_an_export_starts_at_the_last_full_deployment_that_its_documents_a
         ([Deployment(A), Deployment(B, withdrawn=True), Deployment(C)], [A, B, C]),
     ],
 )
-async def test_an_import_rolls_back_only_where_the_exported_space_did(wanted, changes):
+async def test_an_import_rolls_back_only_where_the_exported_space_did(wanted, changes, monkeypatch):
+    monkeypatch.setattr("cluster.tools.transfer.deployments.restamp", AsyncMock(return_value=""))
     text = io.StringIO("".join(line_of(Code(code, bytes.fromhex(code))).decode() for code in (A, B, C)))
     space = StubSpace()
     summary = Summary(Space(wanted, {}), set(), End(0, 0, 0))

@@ -19,7 +19,7 @@ from cluster.replay.verify import replay
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer import overdue_alarms
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
-from tests.stored_bundles import stored
+from tests.stored_bundles import lift_suspension, stored
 
 TIMER = """
 from datetime import timedelta
@@ -280,7 +280,8 @@ async def test_a_state_is_rejected_if_an_overdue_alarm_fails(team, target):
 
 
 @pytest.mark.parametrize("tool", ["restore", "patch", "erasure", "deployment", "deployment in format 7"])
-async def test_a_token_is_accepted_again_after_its_claims_are_forgotten(team, tool):
+async def test_a_token_is_accepted_again_after_its_claims_are_forgotten(team, tool, monkeypatch):
+    lift_suspension(monkeypatch)
     snapshot = await team.snapshot()
     await team.identify()
     order = {"document": A._asdict(), "reason": "test"}
