@@ -140,6 +140,7 @@ async def timelines(live, payouts):
 async def test_a_data_directory_serves(stored, tmp_path):
     payouts = stored.payouts
     async with upgraded_cluster(stored) as live:
+        assert "space plain: its code has the rules of release" in (await moot_prints(live, "status")).out
         if not payouts.is_restampable:
             before = await timelines(live, payouts)
             refused = await moot_prints(live, "node", "finish-upgrade")
@@ -151,8 +152,8 @@ async def test_a_data_directory_serves(stored, tmp_path):
                 await follow_remedy(live, refused.err, space, source, tmp_path)
 
         await must(live, "node", "finish-upgrade")
+        assert "rules of release" not in (await moot_prints(live, "status")).out
         await payouts.check(live)
-        await must(live, "status")
         await check_earlier_states(live)
 
 
