@@ -7,6 +7,7 @@
 |---|---|
 | `VERSION-programs` | The histories that the release's own tests produce: examples, chats, Yjs, TypeScript and WebAssembly |
 | `VERSION-probes` | Those of `probes`, which aim at the rules of bundle formats |
+| `VERSION-python3.X` | Those of `probes/interpreter.py`. They replay only on the Python that recorded them |
 
 It needs the release's commit, Node.js and npm, and a Python that the release supports.
 """

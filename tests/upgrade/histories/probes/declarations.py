@@ -1,10 +1,12 @@
 """Probes of declarations that a later format reads differently or rejects, and of upgrades."""
 
+from contextlib import suppress
 from datetime import timedelta
 from textwrap import dedent
 
 import pytest
 
+from cluster.errors import ClusterError
 from cluster.simulate.importing import load
 from tests.upgrade.histories.probes.driver import ANN, HEAD, RELEASE, attempt, evaluate, program, releases, start, written
 
@@ -59,6 +61,152 @@ def probe_what_only_format_1_accepts():
 
         def __init__(self) -> None: ...
         """,
+    )
+
+
+SOON_REJECTED = {
+    "a version that is no integer": (1, "class Probe(Document, version=True):\n    gate = anyone"),
+    "an unknown row": (
+        1,
+        """
+        class Row(Record):
+            n: int
+
+        class Probe(Document):
+            gate = anyone
+
+            @read.policy
+            def sees(self, row: "Rwo", who: Principal) -> bool:
+                return True
+
+            rows: Table[Row] = field.visible(sees)
+        """,
+    ),
+    "a record that is a dataclass": (
+        1,
+        """
+        from dataclasses import dataclass
+
+        @dataclass(repr=False)
+        class Row(Record):
+            n: int = 0
+
+        class Probe(Document):
+            gate = anyone
+        """,
+    ),
+    "a mutable default of a named tuple": (
+        3,
+        """
+        from collections import namedtuple
+
+        Point = namedtuple("Point", "x", defaults=[iter([])])
+
+        class Probe(Document):
+            gate = anyone
+        """,
+    ),
+    "a listing as the gate": (2, "class Probe(Document):\n    listing = anyone"),
+    "a result with hidden keys": (
+        3,
+        """
+        class Row(Record):
+            name: str = field.private("")
+
+        class Probe(Document):
+            gate = anyone
+            rows: Table[Row] = field.private(key="name")
+
+            @on.message
+            def give(self, ctx: Command) -> Table[Row]:
+                return self.rows
+        """,
+    ),
+    "an override that is no policy": (
+        3,
+        """
+        class Base(Record):
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return True
+
+            n: int = field.visible(sees, 1)
+
+        class Row(Base):
+            def sees(self) -> bool:
+                return False
+
+        class Probe(Document):
+            gate = anyone
+            row: Row = field.public(Row())
+        """,
+    ),
+    "many members": (2, "class Probe(Document):\n    gate = anyone\n" + "".join(f"    n{n}: int = 0\n" for n in range(1001))),
+}
+"""Programs, each with the last release that accepted it."""
+
+
+@pytest.mark.parametrize("name", [name for name, (last, _) in SOON_REJECTED.items() if last == RELEASE])
+def probe_what_the_next_format_rejects(name):
+    start(SOON_REJECTED[name][1])
+
+
+@releases(5, 5)
+def probe_suspected_code_with_an_early_pin():
+    start(
+        """
+        class Prices(Document):
+            gate = anyone
+
+            @read.view
+            def price(self, who: str = "child") -> int:
+                return len(who)
+        """,
+        pin=3,
+    )
+
+
+@releases(2, 2)
+def probe_sum_of_a_private_field():
+    start(
+        """
+        from cluster import Aggregate, measure
+
+        class Row(Record):
+            n: int = field.private(0)
+
+        class Probe(Document):
+            gate = anyone
+
+            @read.export
+            def row(self) -> Row:
+                return Row()
+
+        class Rows(Aggregate, source=Probe.row):
+            gate = anyone
+            total = measure.sum("n")
+        """
+    )
+
+
+@releases(2, 3)
+def probe_misfitting_override():
+    start(
+        """
+        class Base(Document):
+            @read.policy
+            def sees(self, who: Principal) -> bool:
+                return True
+
+            size: int = field.visible(sees, 1)
+
+        class Probe(Base):
+            gate = anyone
+
+            def sees(self) -> bool:
+                return False
+        """,
+        name="Probe",
     )
 
 
@@ -213,12 +361,17 @@ class Row(Record):
     left: int = 1
     right: int = 2
 
+class Tag(Record):
+    name: str
+    uses: int = 0
+
 class Shelf(Document, version=1):
     gate = anyone
     first: int = 1
     second: int = 2
     row: Row = field.public(Row())
     rows: Table[Row] = field.public()
+    tags: Table[Tag] = field.public(key="name")
     colour: Colour = Colour.RED
     counts: dict[Colour, int] = {}
     log: list[str] = field.public()
@@ -226,6 +379,7 @@ class Shelf(Document, version=1):
     @on.construct
     def fill(self, ctx: Command) -> None:
         self.rows.put(Row())
+        self.tags.put(Tag("a"))
         self.counts = {Colour.RED: 1, Colour.BLUE: 2}
 
     @on.message
@@ -243,7 +397,9 @@ UPGRADES = {
         "right: int = 2": "other: int = 0",
     },
     "classes in before": {HOOK: "        self.log.append(str([before.colour == Colour.RED, isinstance(before.row, Row)]))"},
-    "a table from before": {HOOK: "        self.rows = before.rows\n        self.log.append(str(len(before.rows)))"},
+    "a table from before": {
+        HOOK: "        self.tags = before.tags\n        self.tags['a'].uses = 5\n        self.log.append(str(before.tags))"
+    },
     "a wider type": {
         "left: int = 1": "left: float = 1.0",
         HOOK: "        self.log.append(str(self.row.left))\n        self.rows = []",
@@ -264,6 +420,20 @@ def probe_upgrade(upgrade):
     source = source.replace("self.second, ", "").replace("self.row.right, ", "")
     document.deploy(program(source))
     attempt(ann.show)
+
+
+@releases(4, 5)
+def probe_record_hook_beyond_the_budget():
+    document, ann = start(VERSION_1)
+    hook = """
+    @on.upgrade(since=1, record=Row)
+    def convert(self, ctx: Command, before: Before) -> Row:
+        return Row(len(("a" * 64_000).strip("b" * 70_000)) * "x")
+    """
+    source = VERSION_1.replace("version=1", "version=2").replace("left: int = 1", 'left: str = ""')
+    document.deploy(program(f"from cluster import Before{source}{hook}"))
+    with suppress(ClusterError):
+        ann.show()
 
 
 @releases(5, 8)

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from tests.upgrade.histories.probes.driver import attempt, releases, start
+from tests.upgrade.histories.probes.driver import RELEASE, attempt, releases, start
 
 pytestmark = releases(3)
 
@@ -95,14 +95,14 @@ RACES = [
 ]
 
 
-def shop(flows):
+def shop(flows, **options):
     """Start a document with these flows. Each has statements, separated by `; `, and logs the last."""
     source = SHOP
     for number, flow in enumerate(flows):
         *statements, result = flow.split("; ")
         body = "\n".join([*statements, f"result = {result}", "self.log.append(repr(result))"])
         source += FLOW.format(number=number, body=textwrap.indent(body, " " * 8))
-    return start(source)
+    return start(source, **options)
 
 
 def probe_variables():
@@ -110,6 +110,15 @@ def probe_variables():
     for number in range(len(VARIABLES)):
         attempt(ann.send, f"begin_{number}")
         document.advance(timedelta(seconds=4))
+
+
+@releases(4, 5)
+def probe_lost_change():
+    """Format 4 fails such a flow, but format 3 does not, even with a pin."""
+    flow = f"self.homes.append(Home('A')); cart = Cart([], self.homes[0]); {WAIT}; cart.home.city = 'B'; cart"
+    document, ann = shop([flow], pin=3 if RELEASE == 5 else None)
+    ann.begin_0()
+    document.advance(timedelta(seconds=2))
 
 
 @releases(3, 4)

@@ -8,6 +8,9 @@ from tests.upgrade.histories.probes.driver import ANN, NEWEST, RELEASE, attempt,
 
 PINS = [NEWEST, None] if 5 <= RELEASE <= 8 else [NEWEST]
 """Releases 0.5 to 0.8 gave other rules to code without a pin."""
+RESERVED = {"watch": 2, "token": 2, "add": 2, "aggregate": 2, "upload": 3, "webhook": 4}
+"""The paths of the gateway, each with the first release that reserved it."""
+GUEST = f"~{'0' * 32}@guest"
 
 
 def probe_effects():
@@ -127,19 +130,14 @@ def probe_routes():
         attempt(ann.http.post, path, headers={"prefer": "1"})
 
 
-@pytest.mark.parametrize(
-    ("path", "last"), [("watch", 1), ("token", 1), ("add", 1), ("aggregate", 1), ("upload", 2), ("webhook", 3)]
-)
-def probe_reserved_paths(path, last):
-    if last < RELEASE:
-        pytest.skip("the release reserves the path")
+@pytest.mark.parametrize("path", [path for path, first in RESERVED.items() if first > RELEASE])
+def probe_reserved_paths(path):
     _, ann = start(
         f"""
         class Site(Document):
             gate = anyone
 
             @on.http("/-{path}")
-            @on.http("/-{path}/x")
             def own(self, ctx: Command) -> str:
                 return "own"
 
@@ -212,6 +210,61 @@ def probe_hidden_values():
     ann.send("votes", {"by": 2})
 
 
+@releases(2)
+def probe_refusal_with_fields():
+    evaluate(
+        "!raise Lost('gone', card=Card()); 0",
+        module="""
+        from dataclasses import dataclass
+
+        class Card(Record):
+            pin: int = field.private(7)
+
+        @dataclass
+        class Lost(Refused):
+            why: str
+            card: Card
+        """,
+    )
+
+
+@releases(3, 3)
+def probe_name_of_a_guest():
+    document, _ = start("class Open(Document):\n    gate = anyone\n    votes: Tally = field.public(add=anyone)")
+    document.visitor(GUEST).send("votes", {"by": 1})
+
+
+@releases(2)
+def probe_table_as_a_result():
+    one, ann = start(
+        """
+        class Row(Record):
+            name: str
+
+        class Shelf(Document, on_missing="create"):
+            gate = anyone
+            rows: Table[Row] = field.public(key="name")
+            log: list[str] = field.public()
+
+            @on.message
+            def fetch(self, ctx: Command) -> None:
+                ctx.send(Shelf.give, "other", then=self.fetched, on_missing="create")
+
+            @on.message
+            def give(self, ctx: Command) -> Table[Row]:
+                self.rows.put(Row("a"))
+                return self.rows
+
+            @on.answer
+            def fetched(self, ctx: Command, rows: Maybe[Table[Row]]) -> None:
+                self.log.append(str(rows))
+        """
+    )
+    attempt(ann.give)
+    ann.fetch()
+    one.advance(timedelta(seconds=1))
+
+
 def probe_large_messages():
     _, ann = start(
         """
@@ -219,8 +272,8 @@ def probe_large_messages():
             gate = anyone
 
             @on.message
-            def add(self, ctx: Command, numbers: list[int]) -> int:
-                return len(numbers)
+            def add(self, ctx: Command, numbers: list[int]) -> list[int]:
+                return numbers[:1]
         """
     )
     ann.add(numbers=[1] * 10_000)

@@ -2,8 +2,6 @@
 
 from tests.upgrade.histories.probes.driver import evaluate, releases
 
-SCORES = "scores: dict[str, int] = field.public()"
-
 
 def probe_builtins():
     evaluate(
@@ -24,19 +22,19 @@ def probe_builtins():
         isinstance(self.scores, dict | list)
         isinstance(self.scores, dict)
         match self.scores:;     case dict(): return 'dict'; 'other'
+        isinstance(Text('a'), str | int)
         round(2.675, ndigits=2)
         round(2.675, digits=2)
         b'ab'.hex(sep='-')
         list(enumerate(iterable='a'))
         'a'.join(items=['b', 'c'])
         '\xe9'.encode('latin-1')
+        'a'.encode('utf-8', 5)
         b'\xe9'.decode('latin-1')
         held = {}; held.update(Keys()); held
         held = {}; held |= [((1,) * 400, 1)]; len(held)
         held = {}; held |= zip(range(400), range(400)); 0
-        held = Summand(); held += [0] * 400; held
-        held = Summand(); held *= 3; held
-        sum([Summand()])
+        held = Operand(); held -= [0] * 400; held
         {'a': 1}.keys() == {'a'}
         {'a'} == {'a': 1}.keys()
         self.scores['a'] = 1; self.scores.keys() & {'a'} == {'a'}
@@ -72,17 +70,11 @@ def probe_builtins():
             def __getitem__(self, key):
                 return ["xy"][0 if key == "ab" else key]
 
-        class Summand:
-            def __add__(self, other):
+        class Operand:
+            def __sub__(self, other):
                 return 1
-
-            def __radd__(self, other):
-                return 1 << 100
-
-            def __mul__(self, other):
-                return 2
         """,
-        members=SCORES,
+        members="scores: dict[str, int] = field.public()",
     )
 
 
@@ -96,12 +88,14 @@ def probe_numbers():
         Decimal(4) ** Decimal('0.5')
         2 ** Decimal(2)
         pow(Decimal(4), 2, 7)
+        pow(Decimal(4), 2, Decimal(7))
         pow(Decimal('1e800'), 2, 7)
         Decimal('1e800') ** 2
-        1 + Huge()
+        sum([Huge()])
         (1 + Decimal(2), 1 + 0.5)
         math.perm(4)
         math.lcm(4, 6, 10)
+        math.lcm(2 ** 2000, 3 ** 1200) and 0
         math.prod(items=[2, 3])
         list(accumulate([[0] * 400] * 2, None)) and 0
         [len(list(each)) for _, each in groupby([[0] * 400, [0] * 400, []])]
@@ -112,6 +106,15 @@ def probe_numbers():
         date.replace(date(2024, 2, 3), day=1)
         len(html.escape([0] * 100))
         made = partial(len); made.name = 'a'; made.name
+        [ctx.now][0].ctime and 0
+        Price is Decimal, Price
+        library = math; library.log(1)
+        library = cluster; library.Cancelled
+        library = cluster; library.Context
+        library = cluster; library.Identity
+        read.view(5)
+        !('a' * 64_000).strip('b' * 70_000) and 0
+        ctx.random.choices(range(5_000_000), [1])
         len(ctx.random.bytes(-1))
         ctx.random.choice(OrderedSet(['only']))
         ctx.random.choice(OrderedSet(range(200)))
@@ -121,12 +124,14 @@ def probe_numbers():
         ctx.key
         """,
         module="""
-        import html, math
+        import cluster, html, math
         from datetime import date
         from decimal import Decimal
         from functools import partial
         from itertools import accumulate, groupby
         from uuid import UUID
+
+        Price = Decimal
 
         class Huge:
             def __radd__(self, other):
@@ -142,6 +147,7 @@ def probe_texts():
         f'{Own()}'
         '%s, %r!' % (Own(), 'a')
         '%s' % Own()
+        '%s' % 5, '%s' % ('a' * 800)
         Suit.HEART
         Named.ONE
         '%s' % Suit.HEART
@@ -243,11 +249,13 @@ def probe_classes():
         Point(0.0) == Point(0.0)
         Nothing() is Nothing()
         Kind.ONE in Kind
+        member = Kind.ONE; member.label = 'a'; 0
         replace(Frozen(1), x=2).x
         len(Suit.ljust('a', 800))
+        Suit.ljust
         try: Suit((1,) * 400); except ValueError: pass; 0
         Enum('Suit', 'HEART SPADE') and 0
-        Enum('Suit', ['A', 'B']) and 0
+        Enum('Suit', iter('ABCDEFGHIJKLMNOPQRSTUVWXYZ')) and 0
         len(list[int](range(400)))
         kind = tuple[(1,) * 400]; kind == kind
         list[len([0] * 400)] and 0
@@ -304,6 +312,9 @@ def probe_library():
         key = (1,) * 400; held = OrderedDict({key: 1}); OrderedDict.move_to_end(held, key)
         key = (1,) * 400; held = OrderedDict({key: 1}); held.move_to_end(key)
         len(typing.Deque(range(400)))
+        len(deque([0] * 400) + deque([0] * 400))
+        deque([1]).index((1,) * 400)
+        key = (1,) * 400; operator.attrgetter('get')(Table)(self.rows, key)
         Counter(a=1, b=3).most_common(1)
         statistics.median([3, 1, 2])
         Cached(1).twice + Cached(1).twice
@@ -313,7 +324,7 @@ def probe_library():
         list.append(LIMITS, 2)
         list.reverse(LIMITS)
         dict.pop(NAMES, 'missing', None)
-        match list:;     case object(append=add): add(LIMITS, 2); 0
+        match OrderedDict:;     case object(clear=clear): return 'matched'; 0
         kind = type(set()); kind.discard(SET, 7)
         Growing()()
         list(reversed(Backwards()))
@@ -321,8 +332,7 @@ def probe_library():
         date(2024, 2, 3).ctime()
         date.replace.__name__
         Pair(1)._replace(x=2)
-        self.heap = [(int('1000'),) for _ in range(7)]; heapq.heappop(self.heap); 0
-        self.heap = [(0, 1), (int('1000'),), (int('1000'),), (int('1000'),)]; heapq.heappop(self.heap); 0
+        self.heap = [(int('1000'),) * 20 for _ in range(7)]; heapq.heappop(self.heap); 0
         str(PermissionError(1, Loose(1)))
         out = io.StringIO(); print(1, 2, file=out); out.getvalue()
         len(quote([0] * 100))
@@ -344,6 +354,9 @@ def probe_library():
         LIMITS = [1]
         NAMES = {"a": 1}
         SET = {1}
+
+        class Row(Record):
+            n: int
 
         class Loose(Struct):
             x: int
@@ -379,7 +392,37 @@ def probe_library():
                 seen.append("b")
                 return seen.pop()
         """,
-        members="heap: list[tuple[int, ...]] = []",
+        members="heap: list[tuple[int, ...]] = []\nrows: Table[Row] = field.public()",
+    )
+
+
+@releases(3, 3)
+def probe_simulation():
+    evaluate("Probe.simulate(now=1)")
+
+
+@releases(8, 8)
+def probe_newer_options_in_format_6():
+    evaluate(
+        """
+        link(Probe.size, key=lambda self: 'a', stale_ok=True) and 0
+        measure.index(scope='a', allow=anyone) and 0
+        measure.index(words='text', ranked=True) and 0
+        measure.count(scope='a', allow=anyone) and 0
+        read.policy(shared_with='other') and 0
+        read.policy_of(Probe.sees, key='org') and 0
+        """,
+        module="from moot import link, measure",
+        members="""
+        @read.export
+        def size(self) -> int:
+            return 0
+
+        @read.policy
+        def sees(self, who: Principal) -> bool:
+            return True
+        """,
+        pin=6,
     )
 
 

@@ -1,6 +1,7 @@
 """Probes of documents that a manifest declares."""
 
 import json
+import shutil
 
 from cluster.simulate.importing import load
 from tests.upgrade.histories.probes.driver import ANN, NEWEST, attempt, releases, written
@@ -23,6 +24,15 @@ SCRIPT = """(() => {
     return JSON.stringify(functions[request.name](request));
   };
 })()"""
+
+
+@releases(2, 2)
+def probe_argument_with_a_name_that_became_reserved():
+    manifest = {"document": "Shelf", "module": "a.wasm", "gate": "anyone", "messages": {"file": {"args": {"document": "str"}}}}
+    manifest["views"] = {"size": {"result": "int"}}
+    folder = written({"document.json": json.dumps(manifest)})
+    shutil.copy("tests/documents/wasm/auction.wasm", folder / "a.wasm")
+    attempt(load(folder / "document.json").simulate(by=ANN).visitor(ANN).file, document="a")
 
 
 @releases(3)

@@ -18,6 +18,7 @@ def probe_operators():
         held = self.votes; held += 2; self.votes.value
         self.numbers <= [1, 2]
         self.numbers > [1]
+        self.numbers > Least()
         self.numbers >= [1]
         self.numbers + (3,)
         len(self.numbers + [0] * 400)
@@ -54,6 +55,10 @@ def probe_operators():
         import dataclasses
         from datetime import datetime
         from typing import Literal
+
+        class Least:
+            def __lt__(self, other):
+                return True
 
         @dataclasses.dataclass(frozen=True)
         class Pair:
@@ -125,8 +130,9 @@ def probe_tables():
     evaluate(
         """
         self.seats[ctx.sender] = 1; self.seats['ann@acme'] = 2; len(self.seats)
-        self.seats[Twin()] = 3; len(self.seats)
+        self.counts[1] = 1; self.counts[1.0] = 2; self.counts
         self.places.put(Seat(ctx.sender)); self.places.remove('ann@acme'); len(self.places)
+        key = 0; for _ in range(70): key = (key,); isinstance(1, list[key])
         self.cards.count(kind='a')
         card = self.cards.put(Card(Kind.A)); self.cards.name_of(card)
         self.cards.names()
@@ -168,6 +174,7 @@ class Twin:
         members="""
         rows: Table[Row] = field.public(key="key", index=("size",))
         seats: dict[Principal, int] = {}
+        counts: dict[int, int] = {}
         places: Table[Seat] = field.public(key="who")
         cards: Table[Card] = field.public()
         """,
@@ -220,6 +227,37 @@ def probe_records():
 
         class Both(Left, Right):
             pass
+        """,
+    )
+
+
+def probe_types():
+    evaluate(
+        """
+        Request('POST', body=b'[1,"a"]').json(tuple[int, str])
+        Request('POST', body=b'"2030-01-01"').json(date)
+        Request('POST', body=b'{}').json(dict[Decimal, int])
+        Request('POST', body=b'{}').json(dict[UUID, int])
+        Request('POST', body=b'{}').json(dict[datetime, int])
+        Request('POST', body=b'{}').json(dict[timedelta, int])
+        Request('POST', body=b'{}').json(dict[Literal['a'], int])
+        Request('POST', body=b'{}').json(dict[tuple[int, ...], int])
+        Request('POST', body=b'[]').json(OrderedSet[float])
+        Request('POST', body=b'1').json(NewType('Id', int))
+        Request('POST', body=b'[1]').json(NamedTuple('Point', [('x', int)]))
+        Request('POST', body=b'"HALF"').json(Ratio)
+        kind = Decimal; Request('POST', body=b'["1"]').json(Optional[kind])
+        kind = int; Request('POST', body=b'1').json(Optional[kind])
+        """,
+        module="""
+        from datetime import date, datetime
+        from decimal import Decimal
+        from enum import Enum
+        from typing import Literal, NamedTuple, NewType, Optional
+        from uuid import UUID
+
+        class Ratio(Enum):
+            HALF = 0.5
         """,
     )
 
