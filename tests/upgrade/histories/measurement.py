@@ -3,7 +3,8 @@
     python -m tests.upgrade.histories.measurement             which old sides does a history take?
     python -m tests.upgrade.histories.measurement --break     without which of them does a history fail to replay?
 
-The second figure is the stronger one, and takes a few minutes. Both leave out the branches in `remaining.NO_RESULT`.
+Both leave out the branches in `remaining.NO_RESULT`. The first fails below `SHARE_MIN`. The second takes a few minutes, and is
+a lower bound: it breaks many branches at once, and two of them can cancel each other out.
 """
 
 from __future__ import annotations
@@ -95,12 +96,12 @@ def main(arguments: Sequence[str]) -> str:
     missed = measurement.not_needed(counted) if arguments else measurement.not_taken(counted)
 
     for branch in missed:
-        print(f"{branch.place}: {branch.name}: {reason_for(branch, remaining.NOT_REACHED) or 'not listed'}")
+        print(f"{branch.place}: {branch.name}", reason_for(branch, remaining.NOT_REACHED), sep="    ")
     protected = len(counted) - len(missed)
     share = protected / len(counted)
     print(f"{len(measurement.branches)} branches, of which {len(counted)} change a result")
     print(f"the histories {'need' if arguments else 'take'} the old side of {protected} ({share:.1%})")
-    return "" if share >= SHARE_MIN else f"that is less than {SHARE_MIN:.0%}: add probes, and record them"
+    return "" if arguments or share >= SHARE_MIN else f"that is less than {SHARE_MIN:.0%}: add probes, and record them"
 
 
 if __name__ == "__main__":

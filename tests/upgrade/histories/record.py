@@ -47,7 +47,9 @@ TESTS: Final = {
         "tests/simulate/test_versions.py",
         "tests/simulate/test_webhooks.py",
     ),
-    "probes": tuple(f"{PROBES}/{name}.py" for name in ("language", "state", "handlers", "declarations", "flows", "manifests")),
+    "probes": tuple(
+        f"{PROBES}/{name}.py" for name in ("language", "state", "handlers", "declarations", "flows", "manifests", "bases")
+    ),
     PYTHON: (f"{PROBES}/interpreter.py",),
 }
 """The tests that produce each recording. A release runs those that it has."""

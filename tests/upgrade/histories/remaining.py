@@ -23,7 +23,6 @@ NO_RESULT = {
             )
         ),
         "RENAMES_TO_USED_NAMES in source_of",
-        "PYTHON_LIBRARY in _iter",
         "LOCAL_TIME in Bundle.zones",
     ),
     "it only skips work that another branch would make free or harmless": (
@@ -44,20 +43,13 @@ NO_RESULT = {
         ),
     ),
     "its old side rejects code, which is therefore not stored": (
-        "QUERY_PARAMETERS in *",
-        "ENTRY_CLASS_SEARCH in *",
-        "GUEST_ACCESS in _ClassReader._adoption",
-        "RECORD_UPGRADES in _ClassReader._upgrade_hook",
-        "POLICY_RESOLUTION in _ClassReader._is_second",
         "FLOWS in _ClassReader.read",
         "FLOWS in analyse",
         "MIXIN_FIELDS in _ClassReader._declaring",
         "MIXIN_FIELDS in has_state_fields",
         "EXTENDED_SYNTAX in private_names",
         *(f"FROZEN_CONSTANTS in {name}" for name in ("is_constant", "_changeable_attributes", "_captured_values")),
-        "EXTENDED_MANIFESTS in check_member",
         "REQUIRED_AFTER_OPTIONAL in *",
-        "PYTHON_LIBRARY in _reversed",
         "EXTENDED_SYNTAX in parse",
         "EXTENDED_FIELD_TYPES in default_in",
         "EXTENDED_FIELD_TYPES in TableType.__init__",
