@@ -39,7 +39,7 @@ def test_an_earlier_or_damaged_package_is_rejected_with_the_remedy(tmp_path, des
 def test_an_earlier_pin_stops_the_build(tmp_path):
     made = project(with_packages(tmp_path), "auction")
     (made / "package.json").write_text('{"moot": {"document": "auction.ts", "edition": "0.5"}}')
-    with pytest.raises(InvalidBundle, match=r"package\.json: edition: "):
+    with pytest.raises(InvalidBundle, match=r"package\.json:1: pin: "):
         build(made)
 
 

@@ -19,7 +19,7 @@ from cluster.simulate import document as simulation
 from cluster.simulate.importing import load
 from tests.documents.typescript.project import LIBRARY, needs_node, project, with_packages
 from tests.documents.typescript.type_matrix import PLACES, RECIPES, source
-from tests.stored_bundles import stored
+from tests.stored_bundles import lift_suspension, stored
 
 pytestmark = needs_node
 
@@ -162,5 +162,6 @@ def test_a_handler_of_format_4_cannot_store_a_blob(tmp_path: Path, monkeypatch: 
     cls = load(project(with_packages(tmp_path), "album", ALBUM))
     bundle, root = simulation.files_of(cls)
     monkeypatch.setattr(simulation, "files_of", lambda cls: (stored(bundle, 4), root))
+    lift_suspension(monkeypatch)
     with pytest.raises(HandlerFailed, match=r"a blob must be \{"):
         cls.simulate().visitor("ann@acme").store(file=Blob(b"cover", MEDIA_TYPE))

@@ -108,7 +108,7 @@ async def test_a_page_shows_that_it_is_stale_until_the_next_status_arrives(
             assert await text(tab, "#late") == "A node is responding slowly."
             answering.set()
             await tab.until("document.querySelector('#late').hidden && document.querySelector('#nodes table')")
-            assert "No load data" in await text(tab, "#busy")
+            assert "Only operators can see the load" in await text(tab, "#busy")
 
 
 @pytest.mark.usefixtures("patient")

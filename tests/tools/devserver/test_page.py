@@ -48,6 +48,10 @@ class Note(YDocument, ChatDocument, on_missing="create"):
     def may_chat(self, who: Principal) -> bool:
         return True
 
+    @read.policy
+    def may_read(self, who: Principal) -> bool:
+        return True
+
     @on.message
     def rename(self, ctx: Command, title: str) -> None:
         self.title = title
