@@ -28,9 +28,10 @@ from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation, Settings
 from cluster.ids import DocumentId, NodeId, Principal
-from cluster.shard.messages.ready import ReadyBuilder, StreamKey
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.viewers import WatchGroupLimits
 
 IMPORTS: Final = "from cluster import Command, Document, Principal, Record, Table, Text, anyone, field, latest, on, read\n"
 PAGE: Final = """
@@ -101,16 +102,13 @@ KINDS: Final = {
     "viewers": (BOARD, 1, 1, 3, 1_000),
 }
 """The cases by name: source, small and large size, fewer and more viewers."""
-GATEWAY_VIEWERS: Final = 50
-"""The viewers per gateway. They are too few to form a watch group, so each gets its own delta."""
+STREAM: Final = (NodeId("bench"), 1)
 CLASSES: Final = ("first", "second", "third")
 FILL_AT_ONCE: Final = 50_000
 CREDIT_BYTES: Final = 1 << 40
+NO_GROUPS: Final = WatchGroupLimits(joining_bytes=CREDIT_BYTES + 1)
+"""Each viewer gets its own delta, which is the costlier case."""
 SETTINGS: Final = Settings(steps_max=10_000_000)
-
-
-def _stream_of(viewer: int) -> StreamKey:
-    return NodeId(f"gateway{viewer // GATEWAY_VIEWERS}"), 1
 
 
 class Bench:
@@ -125,7 +123,7 @@ class Bench:
         self.live = LiveDocument(DocumentId("bench", "one"))
         self.live.epoch, self.live.program = 1, program
         self.live.instance = program.new(self.live.id)
-        self.fanout = Fanout()
+        self.fanout = Fanout(watch_group_limits=NO_GROUPS)
         self.size = size
         self.run_us: list[float] = []
         self.push_us: list[float] = []
@@ -136,7 +134,7 @@ class Bench:
         began = time.perf_counter_ns()
         for number in range(viewers):
             who = Principal(f"{CLASSES[number % 3]}{number // 3}", "bench")
-            self.fanout.open(self.live, _stream_of(number), number + 1, who, None, CREDIT_BYTES, ReadyBuilder())
+            self.fanout.open(self.live, STREAM, number + 1, who, None, CREDIT_BYTES, ReadyBuilder())
         self.fanout.end_batch()
         self.open_us = (time.perf_counter_ns() - began) / 1000 / viewers
         self.viewers = viewers
@@ -163,7 +161,7 @@ class Bench:
         self.fanout.note_change(self.live)
         self.fanout.flush(turn)
         self.push_us.append((time.perf_counter_ns() - began) / 1000)
-        deltas = [delta for sent in turn.deltas.values() for delta in sent]
+        deltas = turn.deltas[STREAM]
         assert len(deltas) == self.viewers
         assert not any(delta.reset for delta in deltas)
         self.delta_bytes = max(len(delta.body) for delta in deltas)
@@ -172,7 +170,7 @@ class Bench:
         """Close all watches. Returns the microseconds for each."""
         began = time.perf_counter_ns()
         for number in range(self.viewers):
-            self.fanout.close(_stream_of(number), number + 1)
+            self.fanout.close(STREAM, number + 1)
         return (time.perf_counter_ns() - began) / 1000 / self.viewers
 
     def forget(self) -> None:
