@@ -25,7 +25,7 @@ _ACCEPTED: Final = "0.8"
 _COMMENT: Final = re.compile(rb"#[ \t]*moot:[ \t]*(edition\b.*)")
 _FINDING: Final = (
     "pin: all code gets the same rules, so a pin cannot select others; "
-    'delete it, follow "Upgrading to 0.9" in the changelog, and run your tests and `moot deploy --check`'
+    'delete it, follow "Upgrading to 0.9" in the changelog, run your tests, and check the deployment with --check'
 )
 
 

@@ -4,6 +4,7 @@ New code has the newest format. Elsewhere, an earlier one appears only as a guar
 `if METER.semantics < POWERS`. Tables and longer branches are here.
 
 rules.py              the named rules, each with the first bundle format that has it
+releases.py           recognizes and reports earlier releases
 stamp.py              derives the rules of stored code from its format and marker
 allowed_modules.py    the modules, names and options that earlier formats lack
 author_builtins.py    the builtins that earlier formats lack

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from cluster.documents.stored_formats.releases import MUST_BE_DEPLOYED
 from cluster.foundation.humanize import counted, duration, moment, numbers, size
 from cluster.ids import SYSTEM_SHARD
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
@@ -181,7 +182,9 @@ def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
     """Report the spaces whose code has the rules of an earlier release."""
     for space in dict.fromkeys(row["space"] for row in exposures):
         text = f"space {space}: " + "; ".join(row["what"] for row in exposures if row["space"] == space)
-        remedy = "once all nodes are upgraded, run `moot node finish-upgrade`, which moves the code or says what to deploy"
+        remedy = "once all nodes are upgraded, run: moot node finish-upgrade"
+        if MUST_BE_DEPLOYED in text:
+            remedy = f"test its source with this release, and deploy it: moot space deploy {space} FILE"
         yield finding("warning", "privacy", text, remedy)
 
 

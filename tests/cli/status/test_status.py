@@ -37,14 +37,17 @@ def said(node: ScriptedNode, method: str) -> dict[str, Any]:
     return answer
 
 
-async def test_a_space_that_keeps_a_privacy_fault_is_named_with_its_remedy(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("second", "remedy"), [("two", "moot node finish-upgrade"), ("it must be deployed again: why", "moot space deploy board")]
+)
+async def test_a_space_with_old_code_is_named_with_its_remedy(second, remedy, tmp_path: Path) -> None:
     async with scripted("n1") as nodes:
         well(nodes)
-        nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what} for what in ("one", "two")]}]
+        nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what} for what in ("one", second)]}]
         data = (await typed(nodes, tmp_path, "--json")).json
     (finding,) = [each for each in data["findings"] if each["about"] == "privacy"]
-    assert finding["text"] == "space board: one; two"
-    assert "moot node finish-upgrade" in finding["next"]
+    assert finding["text"] == f"space board: one; {second}"
+    assert remedy in finding["next"]
     assert data["healthy"]
 
 

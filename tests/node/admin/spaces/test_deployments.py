@@ -157,6 +157,8 @@ async def test_an_exposure_is_listed_for_as_long_as_a_document_may_run_its_code(
     exposed = stored(fixed, POLICY_RESOLUTION - 1, pinned=False)
     exposure = {"space": "board", "what": "allow= of quote ignores the override of is_reader"}
     rows = [{"space": "board", "what": "its code has the rules of release 0.3, and is suspended"}, exposure]
+    obstacle = "it must be deployed again: under the rules of release 0.3, the same source can compute other results"
+    rows.append({"space": "board", "what": obstacle})
     for code, percent, exposures in [(exposed, 100, rows), (fixed, 50, rows), (fixed, 100, [])]:
         await admin.call("DeploySpace", space="board", bundle=code.encode(), plan={"percent": percent}, as_stored=True)
         listed = (await admin.call("ListSpaces", with_exposures=True))["exposures"]

@@ -311,3 +311,11 @@ async def test_the_node_checks_new_code_even_if_a_client_has_encoded_it():
     )
     with pytest.raises(InvalidBundle, match="does not override may_read"):
         await Cluster().deploy(open_by_default)
+
+
+async def test_the_status_says_why_a_space_must_be_deployed_before_anyone_finishes_the_upgrade():
+    cluster = await with_note(NOTE + VIEW_OF_ANYONE)
+    await cluster.store(NOTE, space="fine")
+    rows = (await cluster.call("ListSpaces", with_exposures=True))["exposures"]
+    (row,) = [row for row in rows if "must be deployed again" in row["what"]]
+    assert (row["space"], "who" in row["what"]) == ("note", True)
