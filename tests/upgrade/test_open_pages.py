@@ -32,6 +32,10 @@ class Note(YDocument, version={}, on_missing="create"):
     gate = anyone
 
     @read.policy
+    def may_read(self, who: Principal) -> bool:
+        return True
+
+    @read.policy
     def may_edit(self, who: Principal) -> bool:
         return who.authority == "acme"
 """
