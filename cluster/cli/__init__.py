@@ -12,6 +12,7 @@ standard_streams.py  handles closed standard streams and unencodable text
 target_cluster.py    resolves a command's cluster and credentials
 target_options.py    the shared options that select a cluster
 cluster_calls.py     `Cluster`, through which a command calls its cluster
+finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options
 launcher.py          the process from which the nodes of a local cluster are forked
 

@@ -5,9 +5,13 @@ from cluster.yjs.ydocument import YDocument
 
 
 class Note(YDocument):
-    """A Yjs document that anyone may edit."""
+    """A Yjs document that anyone may read and edit."""
 
     gate = anyone
+
+    @read.policy
+    def may_read(self, who: Principal) -> bool:
+        return True
 
     @read.policy
     def may_edit(self, who: Principal) -> bool:

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster.cli.cluster_calls import Cluster
+from cluster.cli.finishing import FINISHED, finish
 from cluster.cli.output import changing, if_json, say
-from cluster.documents.stored_formats.releases import is_older
-from cluster.errors import InvalidRequest
-
-FINISHED: Final = "the upgrade is finished: all code has the rules of this release, and nodes of older releases are refused"
 
 
 @changing("moot nodes")
@@ -27,11 +22,3 @@ def finish_upgrade(cluster: Cluster) -> None:
     """
     if_json({"changed": finish(cluster)})
     say(FINISHED)
-
-
-def finish(cluster: Cluster) -> bool:
-    """Finish the upgrade to this release, and return whether it was unfinished. Raises InvalidRequest."""
-    status = cluster.ask("GetStatus")
-    if is_older(status.version):  # it would finish the upgrade to its own release
-        raise InvalidRequest(f"an older release is running on {status.node_id}; upgrade all nodes and routers first")
-    return bool(cluster.ask("FinishUpgrade").changed)
