@@ -179,6 +179,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def unfinished_upgrade() -> Iterator[None]:
     """Make new clusters, real or simulated, require only the previous release, so that they serve code of earlier formats."""
     from cluster.node.membership import required_version
+    from cluster.simulate import node
 
-    with patch.object(required_version, "PROTOCOL_VERSION_MAX", required_version.PROTOCOL_VERSION_MIN):
+    previous = required_version.PROTOCOL_VERSION_MIN
+    with patch.object(required_version, "PROTOCOL_VERSION_MAX", previous), patch.object(node, "PROTOCOL_MAX", previous):
         yield

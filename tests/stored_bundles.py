@@ -19,7 +19,7 @@ def simulate_stored(monkeypatch, format, *, pinned=True):
         return stored(files, format, pinned=pinned), root
 
     monkeypatch.setattr(document, "files_of", files_of)
-    monkeypatch.setattr(node, "initial_requirement", lambda _: {})  # a new cluster would suspend the code
+    monkeypatch.setattr(node, "PROTOCOL_MAX", node.PROTOCOL_MAX - 1)  # a new cluster would suspend the code
 
 
 def lift_suspension(monkeypatch):

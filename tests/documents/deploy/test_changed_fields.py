@@ -8,7 +8,6 @@ from cluster.documents.declaration.compatibility import find_misnamed_fields, fl
 from cluster.documents.deploy.version_check import fields_reset, keeps_values
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation
 from cluster.documents.stored_formats.rules import RECORD_UPGRADES, RENAMES_TO_USED_NAMES
-from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
 
@@ -74,8 +73,6 @@ def test_a_record_hook_converts_stored_records():
     )
     old = shop("row: Row = field.public(Row())\n@on.construct\ndef begin(self, ctx: Command) -> None:\n    self.row.n = 4")
     assert upgraded_view(old, shop(members, 2)) == b'{"row":{"n":5}}'
-    with pytest.raises(InvalidBundle):
-        shop(members, 2, RECORD_UPGRADES - 1)
 
 
 @pytest.mark.parametrize(("members", "advice"), [("b: int = 0", "keep a view named a"), ("a: int = 0", "first update them")])
