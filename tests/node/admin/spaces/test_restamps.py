@@ -1,14 +1,15 @@
 """Tests for how finishing an upgrade moves stored code to the current format, and suspends what stays behind."""
 
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.errors import DocumentSuspended, InvalidBundle, InvalidRequest
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.admin.spaces import commits, restamps
+from cluster.node.core.clients.listings import check_may_list
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import Admin
@@ -281,6 +282,38 @@ async def test_a_suspended_document_can_be_erased():
     await cluster.call("EraseDocument", document={"space": "note", "key": "a"}, reason="requested")
     assert cluster.run(Kind.READ) == "DOCUMENT_DELETED"
     assert cluster.run(Kind.SEND, "arm") == "DOCUMENT_DELETED"
+
+
+async def test_a_suspended_document_can_be_exported_and_repaired():
+    cluster = await with_stuck_note()
+    await cluster.call("FinishUpgrade")
+    assert cluster.run(Kind.READ) == "DOCUMENT_SUSPENDED"
+    position = cluster.peek().position
+
+    exported = await cluster.call("ExportDocuments", space="note")
+    assert [each["key"] for each in exported["documents"]] == ["a"]
+    patch = b'[{"op": "replace", "path": "/left", "value": 7}]'
+    await cluster.call("RepairDocument", document={"space": "note", "key": "a"}, patch=patch, reason="wrong")
+    assert cluster.peek().position > position
+
+    await cluster.deploy(version(3))
+    assert cluster.run(Kind.READ)["left"] == 7
+
+
+async def test_suspended_code_decides_no_query_or_listing():
+    cluster = Cluster()
+    await cluster.call("FinishUpgrade")
+    await cluster.store(NOTE)
+    assert cluster.run(Kind.QUERY, "absent", b"", key="") == "DOCUMENT_SUSPENDED"
+
+    core = cluster.core
+    secure = Mock(space=core.metadata.space, suspends=core.metadata.suspends)
+    secure.current.access.allows.return_value = False
+    with pytest.raises(DocumentSuspended):
+        check_may_list(secure, core.programs, core.clients.streams._gates, "note", "ann@acme")
+
+    await cluster.call("DeploySpace", space="note", restamp=True)
+    assert cluster.run(Kind.QUERY, "absent", b"", key="") == "INVALID_REQUEST"
 
 
 async def test_code_that_is_known_to_expose_data_is_suspended_before_the_upgrade_is_finished():
