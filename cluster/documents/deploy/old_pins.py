@@ -10,6 +10,7 @@ The pin that the guides of release 0.8 teach has no effect, in any of its places
 from __future__ import annotations
 
 import re
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path, PurePath
@@ -76,11 +77,15 @@ def _line_in_description(file: Path, content: bytes) -> int:
     if not mentions(content, "moot", PIN) or members_in(file, content).get(PIN) in (None, _ACCEPTED):
         return 0
 
-    # The parsers report no positions, and other tables may have the same key. The pin is where renaming it removes it.
     text = text_of(content)
-    for found in re.finditer(PIN, text):
-        before = text[: found.end()].encode()
+
+    def has_pin_before(end: int) -> bool:
+        renamed = text[:end].replace(PIN, f"{PIN}_") + text[end:]
         with suppress(InvalidBundle):
-            if PIN not in members_in(file, before + b"_" + text[found.end() :].encode()):
-                return len(before.splitlines())
-    return 1
+            return PIN not in members_in(file, renamed.encode())
+        return False
+
+    # The parsers report no positions, and other tables may have the same key. The pin is where renaming it removes it.
+    ends = [found.end() for found in re.finditer(PIN, text)]
+    first = bisect_left(ends, True, key=has_pin_before)
+    return len(text[: ends[first]].encode().splitlines()) if first < len(ends) else 1

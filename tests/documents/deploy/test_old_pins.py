@@ -1,7 +1,10 @@
 """Tests that the pin "0.8" has no effect, and that any other pin is one error with its place and the upgrade step."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from cluster.documents.deploy import old_pins
 from cluster.documents.deploy.bundle import FORMAT, from_files, from_path
 from cluster.documents.typescript.building import build_command
 from cluster.errors import InvalidBundle
@@ -97,3 +100,12 @@ def test_a_pin_is_reported_before_typescript_is_built(tmp_path):
     (tmp_path / "package.json").write_text('{"moot": {"document": "note.ts", "edition": "0.7"}}')
     with pytest.raises(InvalidBundle, match=r"package\.json:1: pin: "):
         build_command(tmp_path)
+
+
+def test_a_pin_is_located_without_parsing_its_file_for_each_mention(monkeypatch):
+    parse = Mock(wraps=old_pins.members_in)
+    monkeypatch.setattr(old_pins, "members_in", parse)
+    text = "# edition\n" * 1000 + '[tool.moot]\nedition = "0.6"\n# edition\n'
+    with pytest.raises(InvalidBundle, match=r"pyproject\.toml:1002: pin"):
+        from_files("note", [("note/pyproject.toml", text.encode())])
+    assert parse.call_count <= 12
