@@ -180,8 +180,11 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
 
 def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
     """Report the spaces whose code has the rules of an earlier release."""
-    for space in dict.fromkeys(row["space"] for row in exposures):
-        text = f"space {space}: " + "; ".join(row["what"] for row in exposures if row["space"] == space)
+    by_space: dict[str, list[str]] = {}
+    for row in exposures:
+        by_space.setdefault(row["space"], []).append(row["what"])
+    for space, found in by_space.items():
+        text = f"space {space}: " + "; ".join(found)
         remedy = "once all nodes are upgraded, run: moot node finish-upgrade"
         if MUST_BE_DEPLOYED in text:
             remedy = f"test its source with this release, and deploy it: moot space deploy {space} FILE"
