@@ -36,7 +36,7 @@ KEYS: Final = ("s0", "s1", "s2", STUCK)
 CLIENTS: Final = 2
 WRITES: Final = 10
 PAUSE_S: Final = SAFETY_MS / 1000 / WRITES
-STAMPS: Final = ((4, None), (5, b"0.5"), (6, None), (7, b"0.7"))
+STAMPS: Final = ((4, None), (5, b"0.5"), (6, None), (7, b"0.7"), (8, b"0.8"))
 """The formats and markers that can be restamped."""
 
 _SOURCE: Final = """from datetime import timedelta

@@ -11,9 +11,9 @@ from cluster.errors import InvalidRequest
 FINISHED: Final = "the upgrade is finished: all code has the rules of this release, and nodes of older releases are refused"
 
 
-def finish(cluster: Cluster) -> bool:
+def finish(cluster: Cluster, *, only_nodes: bool = False) -> bool:
     """Finish the upgrade to this release, and return whether it was unfinished. Raises InvalidRequest."""
     status = cluster.ask("GetStatus")
     if is_older(status.version):  # it would finish the upgrade to its own release
         raise InvalidRequest(f"an older release is running on {status.node_id}; upgrade all nodes and routers first")
-    return bool(cluster.ask("FinishUpgrade").changed)
+    return bool(cluster.ask("FinishUpgrade", only_nodes=only_nodes).changed)

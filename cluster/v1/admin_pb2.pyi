@@ -6995,12 +6995,17 @@ class FinishUpgradeRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    ONLY_NODES_FIELD_NUMBER: _builtins.int
+    only_nodes: _builtins.bool
+    """Only require this release of all nodes, which allows deployments. The code of spaces keeps its rules."""
     def __init__(
         self,
+        *,
+        only_nodes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["only_nodes", b"only_nodes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

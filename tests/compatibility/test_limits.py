@@ -29,7 +29,7 @@ from cluster.shard.reads.presence import PRESENT_MAX, TOTAL_BYTES_MAX
 from tests.documents.conftest import Stage, loaded
 
 KIB, MIB = 1 << 10, 1 << 20
-FORMATS = {"0.1": 1, "0.2": 2, "0.3": 3, "0.4": 4, "0.5": 5, "0.6": 6, "0.7": 7, "0.8": 8}
+FORMATS = {"0.1": 1, "0.2": 2, "0.3": 3, "0.4": 4, "0.5": 5, "0.6": 6, "0.7": 7, "0.8": 8, "0.9": 9}
 """The bundle format of each release."""
 SOURCE = """
 from datetime import timedelta

@@ -54,12 +54,12 @@ async def test_an_upgrade_is_finished_only_when_all_nodes_and_routers_are_known_
     obstruct(context)
     before = context.core.metadata.current
     with pytest.raises(InvalidRequest, match=message):
-        await finish_upgrade(context, {})
+        await finish_upgrade(context, {"only_nodes": False})
     assert context.core.metadata.current == before
 
 
 async def test_finishing_an_upgrade_again_succeeds_although_a_node_is_down(context):
-    assert await finish_upgrade(context, {}) == {"changed": True}
+    assert await finish_upgrade(context, {"only_nodes": False}) == {"changed": True}
     assert context.core.metadata.current.protocol == PROTOCOL_VERSION_MAX
     context.remote.clear()
-    assert await finish_upgrade(context, {}) == {"changed": False}
+    assert await finish_upgrade(context, {"only_nodes": False}) == {"changed": False}

@@ -6,9 +6,11 @@ import asyncio
 import base64
 from contextlib import suppress
 
+from cluster.documents.deploy.bundle import FORMAT, format_of
 from cluster.documents.runtime import Program
 from cluster.errors import InvalidBundle, InvalidRequest, Unavailable
 from cluster.node.admin.context import AdminContext, Row
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.shard.system.chunked_deploy import PART_BYTES_MAX, may_be_chunked
 from cluster.shard.system.program import bundle_hash
 
@@ -33,8 +35,24 @@ async def fetch_bundle(context: AdminContext, code_hash: bytes) -> bytes:
     raise Unavailable(f"the bundle {code_hash.hex()[:12]} is not on this node yet", retry_after_ms=50)
 
 
+async def admits_previous_release(context: AdminContext) -> bool:
+    """Return whether nodes of the previous release may still join the cluster."""
+    if context.core.metadata.current.protocol < PROTOCOL_VERSION_MAX:
+        await context.system_document.catch_up()
+    return context.core.metadata.current.protocol < PROTOCOL_VERSION_MAX
+
+
 async def commit_deployment(context: AdminContext, message: Row, bundle: bytes) -> Row:
-    """Commit a deployment. A large bundle is first logged in chunks."""
+    """Commit a deployment. A large bundle is first logged in chunks.
+
+    Raises InvalidRequest for code in the current format while the cluster admits nodes that cannot run it.
+    """
+    if format_of(bundle) == FORMAT and await admits_previous_release(context):
+        raise InvalidRequest(
+            "the cluster can still be rolled back to the previous release, which cannot run new code; once all nodes are "
+            "upgraded, run: moot node finish-upgrade"
+        )
+
     send = context.system_document.send
     if len(bundle) <= WHOLE_BYTES_MAX or not may_be_chunked(bundle):
         return await send("deploy", message | {"bundle": base64.b64encode(bundle).decode()})

@@ -10,7 +10,6 @@ from cluster.errors import InvalidRequest
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.spaces.commits import commit_deployment, fetch_bundle, programs_of, wait_until_known
 from cluster.shard.model.code.deployments import Space
-from cluster.shard.system.spaces import RESTAMPS_PROTOCOL_VERSION
 
 
 class Obstacle(NamedTuple):
@@ -51,11 +50,6 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
     return Obstacle(name, reason, f"test its source with this release, and deploy it{version}: moot space deploy {name} FILE")
 
 
-def may_keep_version(context: AdminContext, space: Space) -> bool:
-    """Return whether the system document accepts the version of a space's latest code for its restamped code."""
-    return not _is_behind(space) or context.core.metadata.current.protocol >= RESTAMPS_PROTOCOL_VERSION
-
-
 async def _may_roll_back(context: AdminContext, space: Space) -> bool:
     target = space.behind()
     if target is None:
@@ -73,9 +67,6 @@ async def restamp(context: AdminContext, space: Space) -> None:
     """Restamp an outdated space. Raises InvalidRequest if there is an obstacle, or if the space has changed meanwhile."""
     if obstacle := await check_space(context, space):
         raise InvalidRequest(str(obstacle))
-    if not may_keep_version(context, space):
-        reason = "it was rolled back, and the upgrade of this cluster is unfinished"
-        raise InvalidRequest(str(Obstacle(space.name, reason, "run: moot node finish-upgrade")))
 
     bundle = restamped(await fetch_bundle(context, space.code_hash))
     program = await context.code.run_long(lambda: context.code.loader.load(bundle))

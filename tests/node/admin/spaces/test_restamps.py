@@ -115,7 +115,7 @@ async def with_stuck_note(**options):
     return cluster
 
 
-@pytest.mark.parametrize(("format", "pinned"), [(4, False), (5, True), (6, False), (6, True), (7, True), (8, False)])
+@pytest.mark.parametrize(("format", "pinned"), [(4, False), (5, True), (6, False), (6, True), (7, True), (8, False), (8, True)])
 async def test_restamped_code_keeps_its_version_and_data_and_gets_the_current_rules(format, pinned):
     cluster = await with_note(format=format, pinned=pinned)
     cluster.run(Kind.SEND, "ban", {"who": "sam@acme"})
@@ -167,11 +167,30 @@ async def test_the_remedy_for_a_rolled_back_space_names_the_version_that_its_sou
     with pytest.raises(InvalidRequest, match="deploy it as version 3"):
         await cluster.call("FinishUpgrade")
 
-    same = bundle.from_source(NOTE, name="note").encode()
+    corrected = bundle.from_source(NOTE + "# corrected", name="note").encode()
     with pytest.raises(InvalidBundle, match="write version=3"):
-        await cluster.call("DeploySpace", space="note", bundle=same, check_only=True)
+        await cluster.call("DeploySpace", space="note", bundle=corrected, check_only=True)
+    await cluster.call("FinishUpgrade", only_nodes=True)
     await cluster.deploy(version(3))
     assert await cluster.call("FinishUpgrade") == {"changed": True}
+
+
+async def test_new_code_is_checked_but_not_logged_while_the_previous_release_may_return():
+    cluster = await with_note(NOTE + VIEW_OF_ANYONE)
+    before = cluster.core.metadata.current
+    await cluster.call(
+        "DeploySpace", space="note", bundle=bundle.from_source(version(2), name="note").encode(), check_only=True
+    )
+    with pytest.raises(InvalidRequest, match="run: moot node finish-upgrade"):
+        await cluster.deploy(version(2))
+    with pytest.raises(InvalidRequest, match="finish-upgrade --only-nodes"):
+        await cluster.call("FinishUpgrade")
+    assert cluster.core.metadata.current == before
+
+    assert await cluster.call("FinishUpgrade", only_nodes=True) == {"changed": True}
+    assert cluster.run(Kind.READ)["left"] == 1
+    with pytest.raises(InvalidRequest, match=r"moot space deploy note FILE$"):
+        await cluster.call("FinishUpgrade")
 
 
 async def test_a_rolled_back_space_that_is_imported_during_an_upgrade_is_restamped_when_that_is_finished():
