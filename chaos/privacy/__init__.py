@@ -17,6 +17,7 @@ cases.py       test cases, and pairwise covering sets of them
 matrix.py      runs cases with their controls, and tracks coverage
 revocation/    tests of access that a document takes from a link
 roles/         tests of access that a document takes from another document's policy
+narrowing/     tests that failures and deployments only narrow access
 
 README.md in this package explains how to run the tests and how to extend a dimension.
 """

@@ -15,7 +15,7 @@ from typing import Any, Final
 from chaos.privacy.classes import IS_MEMBER, OWNER, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
 from chaos.privacy.watcher import NOWHERE, Watcher
-from chaos.privacy.world import World
+from chaos.privacy.world import World, make_secure
 from cluster.documents.api.document import Document
 from cluster.errors import HistoryTrimmed
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS
@@ -192,7 +192,7 @@ def _unlisted_key(world: World, script: Script) -> bool:
     diary = _variant(world, "beside a diary").Diary
     diaries = world.subject.beside(diary)
     diaries.visitor(OWNER).send("publish", {"title": "open"})
-    world.make_secure()
+    make_secure(world.subject)
     token = diaries.feed("Diaries", by=VIEWER)[-1].after
     world.run_each(script)
     for key in (step.value for steps in script for step in steps if step.is_hidden):

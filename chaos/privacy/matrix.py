@@ -32,6 +32,7 @@ from chaos.privacy.cases import (
 from chaos.privacy.circumstances import CIRCUMSTANCES
 from chaos.privacy.classes import EXITS, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
+from chaos.privacy.narrowing.trial import Trial, trials_named
 from chaos.privacy.revocation import cells as revocation
 from chaos.privacy.roles import cells as roles
 from chaos.privacy.source import source_of
@@ -45,11 +46,16 @@ from cluster.simulate.recording import Recording
 
 TRIES_MAX: Final = 20
 """The maximum number of classes to try for a pair of action and circumstance that is still uncovered."""
-Cell = revocation.Cell | roles.Cell
+Cell = revocation.Cell | roles.Cell | Trial
 
 
 def matching(pattern: str) -> list[Cell]:
-    """Return the revocation and role cells whose names match a shell pattern of four parts, such as `*/*/frozen/*`."""
+    """Return the revocation and role cells whose names match a shell pattern of four parts, such as `*/*/frozen/*`.
+
+    A name such as `narrowing/7` or `narrowing/0-299` selects those trials instead.
+    """
+    if trials := trials_named(pattern):
+        return [*trials]
     cells: list[Cell] = [*revocation.all_cells(), *roles.all_cells()]
     return [cell for cell in cells if pattern.count("/") == len(cell) - 1 and fnmatchcase(str(cell), pattern)]
 
@@ -57,7 +63,7 @@ def matching(pattern: str) -> list[Cell]:
 class Failure(NamedTuple):
     """A privacy test case that failed.
 
-    checker: "noninterference", "patched views", "revocation", "availability" or "controls".
+    checker: "noninterference", "patched views", "revocation", "availability", "narrowing" or "controls".
     """
 
     case: Case | Cell
@@ -118,7 +124,7 @@ class Matrix:
             self.run_class(case.shape, [case])
 
     def run_revocations(self, cells: Iterable[Cell]) -> None:
-        """Run revocation or role cells, each of which counts as an episode."""
+        """Run revocation cells, role cells or narrowing trials, each of which counts as an episode."""
         for source, group in groupby(cells, lambda cell: cell.source):
             with revocation.loaded(source) as code:
                 for cell in group:

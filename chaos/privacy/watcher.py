@@ -21,14 +21,14 @@ class Watcher:
 
     Its methods only submit operations and do not run the node, so several calls can arrive in one batch.
 
-    endings: the reasons for which the watch may fail.
+    endings: the reasons for which the watch may fail, or None for any.
     view: the view built from all deltas, or None until a full view has arrived.
     position: the view's epoch and index.
     deltas: the deltas received since the watch was last opened.
     history: all deltas, including those of earlier streams.
     """
 
-    def __init__(self, subject: Simulation, who: str, endings: tuple[str, ...] = ("PERMISSION_DENIED",)) -> None:
+    def __init__(self, subject: Simulation, who: str, endings: tuple[str, ...] | None = ("PERMISSION_DENIED",)) -> None:
         self.who = who
         self.endings = endings
         self.view: Any = None
@@ -86,7 +86,8 @@ class Watcher:
     def _take(self, events: list[Reply | Delta]) -> None:
         for event in events:
             if event.failure is not None:
-                assert event.failure.reason in self.endings, f"the watch of {self.who} failed: {event.failure}"
+                is_expected = self.endings is None or event.failure.reason in self.endings
+                assert is_expected, f"the watch of {self.who} failed: {event.failure}"
                 self.is_open = False
             elif isinstance(event, Delta):
                 body = msgspec.json.decode(event.body)

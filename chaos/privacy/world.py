@@ -25,7 +25,7 @@ from cluster.node.core.clients.presence import PRESENT_INTERVAL_MS
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.scheduling.scheduler import handler_of
 from cluster.shard.system.program import JOIN_CHANNEL
-from cluster.simulate import simulate
+from cluster.simulate import Simulation, simulate
 from cluster.simulate.node import NODE
 
 SESSION_BYTES: Final = 16
@@ -107,11 +107,6 @@ class World:
         node.close_stream(stream)
         self._send([[Step("show", "", is_hidden=False)]])
 
-    def make_secure(self) -> None:
-        """Make the cluster secure by registering a node key, because only a secure cluster enforces `listing`."""
-        address = {"host": "localhost", "peer_port": 1, "gossip_port": 2, "client_port": 3}
-        self.subject.node.operate(Kind.SEND, JOIN_CHANNEL, {"node": NODE, "directory": "01" * 16, "key": "01" * 32, **address})
-
     def _send(self, commands: Script) -> None:
         node, replies, operations = self.subject.node, list[Reply | Delta](), []
         for number, steps in enumerate(commands, 1):
@@ -153,6 +148,12 @@ class World:
                 report = f"the patched view of {watcher.who} is not a fresh one\n  {watcher.view}\n  {fresh.view}"
                 raise Violation("patched views", report)
         record_typed_calls(self.subject, self.owner, self.viewer)
+
+
+def make_secure(subject: Simulation) -> None:
+    """Make the cluster secure by registering a node key, because only a secure cluster enforces `listing`."""
+    address = {"host": "localhost", "peer_port": 1, "gossip_port": 2, "client_port": 3}
+    subject.node.operate(Kind.SEND, JOIN_CHANNEL, {"node": NODE, "directory": "01" * 16, "key": "01" * 32, **address})
 
 
 @contextlib.contextmanager

@@ -20,7 +20,10 @@ def privacy(
     seed: Annotated[int, typer.Option("--seed", help="Random seed for the classes and secrets.", min=0)] = 1,
     quick: Annotated[bool, typer.Option("--quick", help="Run one episode per class instead of all.")] = False,
     case: Annotated[
-        str, typer.Option("--case", help="Case to run, as named in a failure report, or a pattern of revocation cells.")
+        str,
+        typer.Option(
+            "--case", help="Case to run, as named in a failure report; a pattern of revocation cells; or narrowing/FIRST-LAST."
+        ),
     ] = "",
     typescript: Annotated[
         Path | None,
@@ -38,7 +41,7 @@ def privacy(
     hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted sequences of
     commands, called episodes. Every episode runs twice with different hidden values, and a viewer must receive identical bytes.
     It also revokes access at the source of a link while a document is evicted, full, frozen, out of balance or cut off,
-    and at an organization whose policy a document uses.
+    and at an organization whose policy a document uses. Finally, it checks that failures and deployments only narrow access.
     A full run takes about ten minutes, and --quick half a minute.
 
     Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.
@@ -47,6 +50,7 @@ def privacy(
     """
     from chaos.privacy.cases import Case
     from chaos.privacy.matrix import Failure, Matrix, matching
+    from chaos.privacy.narrowing.trial import rounds_of_trials
     from chaos.privacy.revocation.cells import all_cells, covering_cells
     from chaos.privacy.roles import cells as roles
     from chaos.privacy.source import source_of
@@ -78,6 +82,7 @@ def privacy(
         else:
             matrix.run_revocations(all_cells())
             matrix.run_revocations(roles.all_cells())
+        matrix.run_revocations(rounds_of_trials(seed, 1 if quick else 20))
         unreached = [" with ".join(f"{dimension} {value!r}" for dimension, value in pair) for pair in matrix.unreached]
     failures = [{"case": str(each.case), "checker": each.checker, "report": each.report} for each in matrix.failures]
     refused = {"/".join(shape): reason for shape, reason in matrix.refused.items()}
