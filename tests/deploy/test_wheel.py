@@ -132,7 +132,9 @@ def test_the_wheel_loads_documents_that_import_from_cluster(installed: Path, tmp
 
 def test_no_module_is_run_or_imported_by_a_name_that_the_build_leaves_unchanged() -> None:
     """Such code must use `import_alias.PACKAGE`."""
-    unchanged = re.compile(r'"-m",\s+"(cluster|chaos)"|(import_module|files)\((f"(cluster|chaos)\.|"(cluster|chaos)")')
+    unchanged = re.compile(
+        r'"-m",\s+"(cluster|chaos)"|(import_module|files)\((f"(cluster|chaos)\.|"(cluster|chaos)")|"(cluster|chaos)\."'
+    )
     paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if not is_tool(path)]
     assert [path for path in paths if unchanged.search(path.read_text())] == []
 

@@ -19,6 +19,7 @@ from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.links import Linked
 from cluster.documents.sandbox.rewrite.flows import MACHINE
 from cluster.documents.sandbox.rewrite.instrument import replaced_methods
+from cluster.foundation.import_alias import PACKAGE
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"cluster", "moot", "msgspec"}
 _BY_STRING: Final = frozenset({"attrgetter", "methodcaller"})
@@ -125,7 +126,7 @@ def _parts_of(value: object) -> list[object]:
         case ModuleType():
             return []
     module = type(value).__module__
-    if module.startswith("cluster.") and not (callable(value) or module.startswith("cluster.documents.sandbox.")):
+    if module.startswith(f"{PACKAGE}.") and not (callable(value) or module.startswith("cluster.documents.sandbox.")):
         return []  # the descriptor of a field refers to its policy, but does not call it
     return gc.get_referents(value)
 
