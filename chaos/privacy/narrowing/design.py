@@ -58,7 +58,7 @@ class Design:
         policies = dict(self.policies)
         for name in chance.sample(POLICIES, chance.randint(0, 2)):
             policies[name] &= draw_formula(chance, depth=0)
-        marker = chance.choice(("public", "private"))
+        marker = chance.choice(("public", "private", "private"))
         return replace(self, policies=policies, marker=marker, version=self.version + 1, hook=hook)
 
     def granted(self, person: Person, *, is_first: bool, is_disclosed: bool) -> set[Secret]:

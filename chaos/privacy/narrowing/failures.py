@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from datetime import timedelta
 from typing import Final
 
 import msgspec
@@ -91,7 +92,8 @@ def _slow_view(world: World, chance: random.Random) -> str:
     node.on_print = take_time
     node.guarded = read_when_due
     node.submit(node.open_stream(lambda events: acknowledged.append(node.now_ms)), [appoint], [])
-    world.club.settle()
+    world.club.advance(timedelta(milliseconds=2 * SLOW_VIEWERS * SLOW_VIEW_MS))
+    assert not waiting, "the slow views outlast the bound"
     node.on_print = None
     node.guarded = nullcontext
     return "the club replaces its lists while it serves slow views"

@@ -31,6 +31,7 @@ class World:
         self.on_restart: list[Callable[[], None]] = []
 
         self.club = simulate(code.Club, by=OWNER, seed=seed)
+        self.club.node.on_print = None
         make_secure(self.club)
         self.appoint()
 
