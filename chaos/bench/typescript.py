@@ -1,4 +1,4 @@
-"""Builds the TypeScript documents of benchmarks, with an esbuild that is already installed."""
+"""Builds the TypeScript documents of benchmarks, with the npm packages that are already installed."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from pathlib import Path
 from cluster.documents.deploy import bundle
 from cluster.documents.typescript import building
 from cluster.tools.projects import npm_package
-from cluster.tools.projects.compilers import esbuild_package
+from cluster.tools.projects.compilers import typescript_packages
 
 
 def build_typescript(folder: Path, files: Mapping[str, bytes]) -> bundle.Bundle:
-    """Write a project's files to an empty directory, and build it. Raises WrongUsage without esbuild."""
-    esbuild = esbuild_package(folder)
+    """Write a project's files to an empty directory, and build it. Raises WrongUsage without the packages."""
+    installed = typescript_packages(folder)
     packages = folder / "node_modules"
     npm_package.write_package(packages / npm_package.NAME)
-    (packages / "esbuild").symlink_to(esbuild)
+    for package in installed:
+        (packages / package.name).symlink_to(package)
     for path, content in files.items():
         (folder / path).write_bytes(content)
     building.build(folder)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.tools.projects.npm_package import NAME
+from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node, project, with_packages
 from tests.upgrade.mixed_cluster import MixedCluster, run_release
 from tests.upgrade.payouts import OWNER, check_replay, must, timeline
@@ -56,6 +56,7 @@ async def test_code_without_a_pin_is_restamped_and_its_source_keeps_its_version(
     live.code = None
     async with live, live.client(principal=OWNER) as client:
         await must(live, "node", "finish-upgrade")
+        write_package(tmp_path / "sources/node_modules" / NAME)
         for space, source in sources.items():
             assert (await client.read(space, "a")).value == views[space]
             await client.send(space, "a", *LATER[space])

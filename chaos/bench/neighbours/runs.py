@@ -28,7 +28,7 @@ from cluster.foundation.command_errors import WrongUsage
 from cluster.tools.local.examples import example
 from cluster.tools.local.launcher import LAUNCHER, Launcher
 from cluster.tools.local.local_cluster import describe_exit
-from cluster.tools.projects.compilers import esbuild_package
+from cluster.tools.projects.compilers import typescript_packages
 
 ORDINARY: Final = "ordinary"
 """The workload without heavy work, which measures throughput."""
@@ -62,12 +62,12 @@ def select_workloads(names: Sequence[str], say: ProgressCallback) -> list[str]:
     chosen = [name for name in NAMES if name in names or "all" in names]
     built = [name for name in chosen if name != ORDINARY and WORKLOADS[name].needs_esbuild]
     try:
-        esbuild_package(Path.cwd())
+        typescript_packages(Path.cwd())
     except WrongUsage as error:
         if any(name in names for name in built):
             raise
         if built:
-            say(f"omitted, because esbuild is missing ({error.next_step}): {', '.join(built)}")
+            say(f"omitted, because a package is missing ({error.next_step}): {', '.join(built)}")
         return [name for name in chosen if name not in built]
     return chosen
 

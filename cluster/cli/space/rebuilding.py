@@ -13,10 +13,12 @@ from typing import Final
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, document_and_class, own_files, pack
 from cluster.documents.deploy.project import PIN, nearest_with
 from cluster.documents.http.static_files import IMMUTABLE_FILE, WELL_KNOWN
-from cluster.documents.typescript.building import CURRENT_RULES, is_typescript, run_build, script_command
+from cluster.documents.typescript.building import is_typescript, run_build, script_command
 from cluster.documents.typescript.installed import nearest_package
 from cluster.errors import InvalidBundle, TooLarge
 
+_LAST_PIN: Final = "0.8"
+"""Without this argument, the script of moot-client 0.8.0 builds with the rules of 0.4. Later scripts ignore it."""
 _OMISSIONS: Final = (
     (),
     ("tests",),
@@ -58,7 +60,7 @@ def _build_commands(path: Path) -> list[list[str]]:
     command = script_command(path, nearest_package(path))
     description = nearest_with(PIN, path)
     pin = [] if description is None else [str(description.members[PIN])]
-    return [[*command, *pin], [*command, CURRENT_RULES]]
+    return [[*command, *pin], [*command, _LAST_PIN]]
 
 
 def _packed(path: Path) -> Iterator[Bundle]:

@@ -14,7 +14,10 @@ import { pathToFileURL } from "node:url";
 import vm from "node:vm";
 
 import { Description, Wrong } from "./describe.js";
+import { guarded } from "./guards.js";
+import { Lint } from "./lint.js";
 import { Places } from "./places.js";
+import { nodesOf } from "./syntax.js";
 
 const LIBRARY = import.meta.dirname;
 const TARGET = "build";
@@ -37,17 +40,20 @@ async function build(folder) {
   };
   const alone = await made([]), others = imported(alone.module, alone.places);
   const { text, map, places, ...loaded } = others.length > 0 ? await made(others) : alone;
-  const { manifest, parts } = described(loaded, places, {
+  const tree = await parsed(text), nodes = [...nodesOf(tree)].filter(({ loc }) => places.inAuthorsCode(loc.start));
+  const { manifest, parts } = described({ ...loaded, tree, nodes }, places, {
     document: stem.split(/[^A-Za-z0-9]+/).map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join(""),
     module: program,
     ...(text.includes('mootRead("-zone"') && { time_zones: true }), // esbuild drops zones.js unless the document uses it
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
   });
+  const deployed = guarded(text, map, nodes); // only now, because policies are compiled from their own text
+  evaluated(deployed.text, program, new Places(join(folder, TARGET), program, deployed.map));
   const written = `${JSON.stringify(manifest, null, 2)}\n`;
   replace(join(folder, TARGET), new Map([
     ...(await staticFiles(bundle, folder)),
-    [program, text],
-    [`${program}.map`, JSON.stringify(map)],
+    [program, deployed.text],
+    [`${program}.map`, JSON.stringify(deployed.map)],
     [`${MANIFEST}.map`, JSON.stringify(places.mapOf(written, parts))],
     [MANIFEST, written], // last, because whoever sees it takes the others too
   ]));
@@ -97,6 +103,14 @@ async function bundler(folder) {
     });
 }
 
+/** The syntax tree of a program. */
+async function parsed(text) {
+  const { parse } = await import("acorn").catch(() => {
+    throw new Wrong("acorn, which moot-client depends on, is missing: npm install");
+  });
+  return parse(text, { ecmaVersion: "latest", locations: true });
+}
+
 /** The files of other documents that the author's has imported, with their spaces. Only who has a whole file knows the names of its
     messages and exports. */
 function imported(module, places) {
@@ -134,12 +148,12 @@ async function compiled(bundle, source, others, program) {
 }
 
 /** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, the
-    parts of other documents, the unknown options, and `outer`, which gives the value of a name that policies use. */
+    parts of other documents, the wrong options, and `outer`, which gives the value of a name that policies use. */
 function evaluated(text, program, places) {
   const mootDeclared = (part) => places.note(part, new Error().stack);
-  const unknownOptions = [];
-  const mootUnknownOption = (reason) => unknownOptions.push({ ...places.inStack(new Error().stack), reason });
-  const globals = vm.createContext({ mootDeclared, mootUnknownOption, Intl: undefined, WebAssembly: undefined });
+  const wrongOptions = [];
+  const mootWrongOption = (reason) => wrongOptions.push({ ...places.inStack(new Error().stack), reason });
+  const globals = vm.createContext({ mootDeclared, mootWrongOption, Intl: undefined, WebAssembly: undefined });
   try {
     // All files are in one function, and esbuild lets no inner name hide one of theirs. Lines and columns stay as the map has them.
     const end = text.lastIndexOf("})();"), last = text.lastIndexOf("return ", end);
@@ -147,21 +161,25 @@ function evaluated(text, program, places) {
     const { module, elsewhere } = vm.runInContext(opened, globals, { filename: program, timeout: BEGIN_MS_MAX });
     const order = [...places.parts()], at = ([, part]) => order.indexOf(part);
     const sorted = Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other)));
-    return { module: sorted, elsewhere, unknownOptions, outer: globals.mootOuter };
+    return { module: sorted, elsewhere, wrongOptions, outer: globals.mootOuter };
   } catch (error) {
     throw new Wrong(`${places.thrown(error)}: ${error.message ?? error}`);
   }
 }
 
 function described(loaded, places, file) {
-  const { module, elsewhere, unknownOptions } = loaded;
-  const findings = unknownOptions.map((option) => `${places.shown(option)}: ${option.reason}`);
+  const { module, elsewhere, wrongOptions, outer, tree, nodes } = loaded;
+  const findings = wrongOptions.map((option) => `${places.shown(option)}: ${option.reason}`);
   const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     const isOwn = part.kind === "role" ? !elsewhere.has(part) : part.document === description.document;
     if (isOwn && !Object.values(module).includes(part)) {
       findings.push(`${places.of(part)}: export this ${part.kind === "role" ? "policyOf()" : part.kind}, because the export provides its name`);
     }
+  }
+  const lint = new Lint(tree, outer, (value) => description.isPolicy(value));
+  for (const [{ loc }, reason] of nodes.flatMap((node) => [...lint.mistakes(node)])) {
+    findings.push(`${places.shown(places.inAuthorsCode(loc.start))}: ${reason}`);
   }
   if (findings.length > 0) throw new Wrong(findings.join("\n"));
   return description;

@@ -6,6 +6,7 @@
 
 import { call } from "./current.js";
 import { refuseLanguages } from "./languages.js";
+import { mootPredicate, mootTruth } from "./truth.js";
 import { bare, DICTIONARY, shown } from "./values.js";
 
 /** What only reads has no time and no chance, so that its result lasts. */
@@ -47,6 +48,8 @@ export const newId = () => draw().toString(16).padStart(16, "0");
 delete Object.prototype.__proto__;
 
 Math.random = () => Number(draw() >> 11n) / 2 ** 53;
+
+Object.assign(globalThis, { mootPredicate, mootTruth });
 
 refuseLanguages(); // before Date is another class
 

@@ -86,7 +86,7 @@ class Reader {
     this.#tokens = Array.from(this.#text.matchAll(TOKEN), (found) => found.groups.token);
     this.#outer = outer;
     const arrow = this.#tokens.indexOf("=>"), head = this.#tokens.slice(0, arrow).join(" ").replace(/^\((.*)\)$/, "$1");
-    if (arrow < 0 || this.#tokens[arrow + 1] === "{" || !/^[\w$, ]*$/.test(head)) {
+    if (arrow < 0 || this.#tokens[arrow + 1] === "{" || !/^[\w$, ]*$/.test(head) || policy[Symbol.toStringTag]) {
       throw new TypeError(`a policy must be an arrow function with a single expression, such as (doc, who) => doc.owner === who; got ${this.#text}`);
     }
     head.split(",").forEach((name, at) => this.#named.set(name.trim(), terms[at]));
@@ -109,6 +109,7 @@ class Reader {
 
   /** A term as something that is compared. */
   #value(term) {
+    if (typeof term.constant === "function") throw new TypeError(`a policy must call ${term.written}, as in ${term.written}(doc, who): ${this.#text}`);
     const spelt = "constant" in term ? speltConstant(term.constant) : term.spelt;
     if (spelt === undefined || (term.type ? !COMPARABLE.test(term.type.spelt) : term.fields)) this.#refuse(term.written);
     return term.found ? `(${spelt} if ${term.found} else ${UNDEFINED})` : spelt;

@@ -66,7 +66,7 @@ export function contextOf(names) {
     },
     get refused() { return globalThis.mootRead("", "refused"); },
     emit(event, fields, options) {
-      checked("ctx.emit", options?.constructor === Object ? options : { to: options }); // in Python, this argument is the policy
+      checked("ctx.emit", options === undefined || options?.constructor === Object ? options : { to: options }); // in Python, this argument is the policy
       const name = nameOf(event, "event"), to = typeof event.to === "function" ? { to: policyName("hears", name) } : {};
       tell({ do: "emit", event: name, fields: written(event.fields, fields), ...to });
     },

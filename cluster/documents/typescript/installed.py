@@ -10,8 +10,6 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.text_files import json_of
 
 PACKAGE: Final = Path("node_modules", "moot-client")
-RELEASE_MIN: Final = (0, 8)
-"""An earlier package would build documents with other rules than the current ones."""
 
 
 def nearest_package(project: Path) -> Path:
@@ -24,14 +22,14 @@ def nearest_package(project: Path) -> Path:
     return package
 
 
-def find_package(project: Path) -> Path:
+def find_package(project: Path, release_min: tuple[int, int]) -> Path:
     """Like `nearest_package`, but also raises InvalidBundle if the package is too old."""
     package = nearest_package(project)
     version = _read_version(package)
     release = re.match(r"([0-9]+)\.([0-9]+)\.", version)
-    if release is None or (int(release[1]), int(release[2])) < RELEASE_MIN:
+    if release is None or (int(release[1]), int(release[2])) < release_min:
         raise InvalidBundle(
-            f"{package} has version {version}, but {RELEASE_MIN[0]}.{RELEASE_MIN[1]} or later is required: "
+            f"{package} has version {version}, but {release_min[0]}.{release_min[1]} or later is required: "
             "run `moot npm-package moot-client` in the project, and then `npm install`"
         )
     return package

@@ -1,22 +1,13 @@
 // Maps declarations and errors to lines in the author's source, using the program's source map and the declarations' stack
 // traces.
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import { join, relative } from "node:path";
 
-const LIBRARY = `${import.meta.dirname}/..`;
-const DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+import { encoded } from "./mappings.js";
 
-/** A number as source maps have it: the sign in the lowest bit, and six bits in each character, of which one says that more follow. */
-function encoded(value) {
-  let rest = value < 0 ? (-value << 1) | 1 : value << 1, text = "";
-  do {
-    text += DIGITS[(rest & 31) | (rest > 31 ? 32 : 0)];
-    rest >>>= 5;
-  } while (rest > 0);
-  return text;
-}
+const LIBRARY = `${import.meta.dirname}/..`;
 
 /** Where an object or JSON has a member, in a text from a place on. */
 const memberAt = (text, name, from) => {
@@ -33,6 +24,7 @@ export class Places {
   #program;
   #map;
   #ignored;
+  #authors;
 
   /** target: the folder with the program. map: its source map, which from now on says which sources are the library's. */
   constructor(target, program, map) {
@@ -41,6 +33,15 @@ export class Places {
     this.#program = program;
     this.#map = new SourceMap(map);
     this.#ignored = new Set(map.ignoreList.map((at) => map.sources[at]));
+    // A package's own source map may name files that it does not ship.
+    const isAuthors = (source) => !this.#ignored.has(source) && !/(^|\/)node_modules\//.test(source) && existsSync(join(target, source));
+    this.#authors = new Set(map.sources.filter(isAuthors));
+  }
+
+  /** The place of a position in the program, or undefined if it is the code of the library or of an installed package. */
+  inAuthorsCode({ line, column }) {
+    const { generatedLine, originalSource, originalLine } = this.#map.findEntry(line - 1, column);
+    return generatedLine === line - 1 && this.#authors.has(originalSource) ? { source: originalSource, line: originalLine + 1 } : undefined;
   }
 
   /** Note a part when it is declared. */

@@ -76,13 +76,13 @@ def build_command(source: Path, module: Path) -> list[str]:
     return [*_c_compiler(), "-O2", "-s", "-nostdlib", "-Wl,--no-entry", *room, str(source), "-o", str(module)]
 
 
-def esbuild_package(folder: Path) -> Path:
-    """Return the directory of the esbuild package. Raises WrongUsage if it is not installed."""
-    install = "npm install esbuild"
-    package = Path(_from_npm("esbuild", folder, "TypeScript", install)).resolve().parent.parent
-    if not (package / "package.json").is_file():  # system packages install only the executable
+def typescript_packages(folder: Path) -> list[Path]:
+    """Return the directories of the packages that build TypeScript documents. Raises WrongUsage if one is not installed."""
+    install = "npm install esbuild acorn"
+    packages = [Path(_from_npm(name, folder, "TypeScript", install)).resolve().parent.parent for name in ("esbuild", "acorn")]
+    if not all((package / "package.json").is_file() for package in packages):  # system packages install only the executable
         raise _missing("TypeScript", install)
-    return package
+    return packages
 
 
 def _c_compiler() -> list[str]:

@@ -24,6 +24,8 @@ from cluster.foundation.command_errors import WrongUsage
 FILE: Final = "workers.ts"
 SOURCES: Final = (".ts", ".tsx", ".mts", ".cts", ".js", ".jsx", ".mjs", ".cjs", ".json")
 """The suffixes of the files that it may import."""
+PACKAGE_RELEASE_MIN: Final = (0, 8)
+"""The oldest `moot-client` whose workers this release can start."""
 RESTART_S: Final = 1.0
 STOP_S: Final = 28.0
 """How long the process may take to stop. It gives running functions 25 seconds."""
@@ -70,7 +72,7 @@ class NodeWorkers:
         if shutil.which("node") is None:
             raise WrongUsage(f"{self.file} requires Node.js 20, but `node` was not found")
         try:
-            scripts = find_package(file.parent) / "worker"
+            scripts = find_package(file.parent, PACKAGE_RELEASE_MIN) / "worker"
         except InvalidBundle as error:
             raise WrongUsage(error.message, state=f"no function of {self.file.name} runs") from None
         settings = {"channel": channel, "file": str(file), "spaces": list(self.spaces), "concurrency": self.concurrency}

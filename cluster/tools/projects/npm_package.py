@@ -3,7 +3,7 @@
     moot npm-package DIRECTORY
 
 The package contains the source modules of `/-/moot.js`, a Vite plugin, and the library for writing and testing documents
-(cluster/documents/typescript). It has the version of this release and no dependencies.
+(cluster/documents/typescript). It has the version of this release. Its one dependency is the parser that builds documents.
 """
 
 from __future__ import annotations
@@ -86,6 +86,7 @@ def package_files() -> dict[str, bytes]:
         "types": entry["types"],
         "files": sorted(files),
         "sideEffects": False,
+        "dependencies": {"acorn": "^8.15.0"},
         "peerDependenciesMeta": {
             name: {"optional": True} for name in ("@ai-sdk/react", "ai", "react", "ws", "y-protocols", "yjs")
         },

@@ -16,7 +16,7 @@ def test_without_esbuild_typescript_is_omitted_from_all_and_refused_by_name(monk
     told = []
     assert set(NAMES) - set(select_workloads(["all"], told.append)) == {"ts-search", "ts-report"}
     assert select_workloads(["search"], told.append) == ["search"]
-    assert told == ["omitted, because esbuild is missing (npm install esbuild): ts-search, ts-report"]
+    assert told == ["omitted, because a package is missing (npm install esbuild acorn): ts-search, ts-report"]
     with pytest.raises(WrongUsage, match="no compiler for TypeScript"):
         select_workloads(["ts-report"], told.append)
 

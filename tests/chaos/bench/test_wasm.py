@@ -22,7 +22,7 @@ def test_each_language_is_measured_or_listed_with_its_install_hint(tmp_path: Pat
     python, *compiled = found["languages"].values()
     assert list(found["languages"]) == ["python", "c", "assemblyscript", "rust"]
     assert found["missing"] == {
-        "typescript": "npm install esbuild",
+        "typescript": "npm install esbuild acorn",
         "javascript": "npm install componentize-qjs binaryen",
         "python-wasm": "pip install componentize-py",
     }
