@@ -316,7 +316,8 @@ class PermissionDenied(RejectedError):
     """The document's access policy denied the request.
 
     by: the check that denied the request: `allow` (the handler's policy), `delete` (the delete handler), `listing` (the
-        policy for listing keys) or `guests` (guests are not admitted). It is absent if the gate denied the request.
+        policy for listing keys), `guests` (guests are not admitted) or `verdict` (the handler needs the verdict of another
+        document, which abstains). It is absent if the gate denied the request.
     error_id: the ID of the traceback in the space's error log, if the gate or policy raised an exception.
     consumed: `yes` if the command was logged before it was denied, so the session must not reuse its sequence number.
     role: the role that the caller needs, if a secure cluster rejected an AdminService call.

@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping
 
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Instance
-from cluster.documents.verdicts import Verdicts
+from cluster.documents.verdicts import Verdict, Verdicts
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal
 
 __all__ = ["AssumedRoles"]
 
 
-class TracedVerdicts(dict[str, bool]):
+class TracedVerdicts(Verdicts):
     """The logged verdicts of one command, which record what its code reads.
 
     read: the verdict of each source that was read, or None if it was not logged.
@@ -27,9 +27,9 @@ class TracedVerdicts(dict[str, bool]):
 
     def __init__(self, logged: Verdicts) -> None:
         super().__init__(logged)
-        self.read: dict[str, bool | None] = {}
+        self.read: dict[str, Verdict | None] = {}
 
-    def __getitem__(self, source: str) -> bool:
+    def __getitem__(self, source: str) -> Verdict:
         self.read[source] = self.get(source)
         return super().__getitem__(source)
 
@@ -39,14 +39,14 @@ class TracedVerdicts(dict[str, bool]):
         return self.read.keys() - self.keys()
 
 
-class _ViewerVerdicts(dict[str, bool]):
+class _ViewerVerdicts(Verdicts):
     """A viewer's verdicts, which report each source that is read without one."""
 
     def __init__(self, known: Verdicts, report: Callable[[str], None]) -> None:
         super().__init__(known)
         self._report = report
 
-    def __missing__(self, source: str) -> bool:
+    def __missing__(self, source: str) -> Verdict:
         self._report(source)
         raise KeyError(source)
 
@@ -76,7 +76,7 @@ class AssumedRoles:
             missed.update(name for name, source in named if source == read)
             self.unknown |= missed
 
-        known = {source: self.given[name] for name, source in named if name in self.given}
+        known: Verdicts = {source: self.given[name] for name, source in named if name in self.given}
         roles.set_verdicts(who, _ViewerVerdicts(known, report))
         return missed
 

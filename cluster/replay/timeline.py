@@ -20,6 +20,7 @@ from cluster.documents.runtime import REPAIR_CHANNEL, Code, Invocation, Outcome
 from cluster.documents.state import Changes
 from cluster.documents.state.patches.differences import diff
 from cluster.documents.state.patches.patch import same, steps_of
+from cluster.documents.verdicts import Verdict
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
 from cluster.replay.file import epoch_at, position_of
@@ -62,7 +63,7 @@ class Step:
     row: dict[str, Any]
     outcome: Outcome
     instance: DocumentInstance | None
-    verdicts: dict[str, bool | None] = field(default_factory=dict)
+    verdicts: dict[str, Verdict | None] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

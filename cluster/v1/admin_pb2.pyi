@@ -4931,7 +4931,9 @@ class HistoryCommand(_message.Message):
 
     @_builtins.property
     def verdicts(self) -> _containers.ScalarMap[_builtins.str, _builtins.bool]:
-        """The results of other documents' policies for the sender, by `space.policy/key`. An empty space means the document's own."""
+        """The results of other documents' policies for the sender, by `space.policy/key`. An empty space means the document's own.
+        A policy that abstained is listed as `abstained space.policy/key`.
+        """
 
     def __init__(
         self,

@@ -158,6 +158,8 @@ class Values:
                 return [number.to_bytes(2, "big").rjust(kind.min_length or 2, b"\xaa")]
             case inspect.BoolType():
                 return [True, False]
+            case inspect.LiteralType(values=values):
+                return list(values)
             case inspect.NoneType():
                 return [None]
             case inspect.AnyType():

@@ -12,6 +12,7 @@ import typer
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import reading
 from cluster.cli.output import if_json, one_line, out, say, shorten, table
+from cluster.documents.verdicts import ABSTAINED, Verdict
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import moment
@@ -30,10 +31,10 @@ Roles = Annotated[
 ]
 
 _VERDICTS: Final = {"yes": True, "no": False}
-_DECIDED: Final = {True: "said yes", False: "said no", None: "gave no verdict"}
+_DECIDED: Final = {True: "said yes", False: "said no", ABSTAINED: "abstained", None: "gave no verdict"}
 _OTHER_CAUSES: Final = (
-    "a verdict is also no if that document's gate denies the sender, its code does not share the policy with {space} or has no "
-    "such policy, the document does not exist, or its space has another owner"
+    "a document abstains if its gate denies the sender, its policy fails, its code does not share the policy with {space} "
+    "or has no such policy, it does not exist, or its space has another owner"
 )
 
 
@@ -125,7 +126,7 @@ def explain_denials(exported: dict[str, Any]) -> None:
 
     if begins is not None:
         say(f"the history begins at {begins}: nothing older is kept", "yellow")
-    if any(each["verdict"] is False for row in rows for each in row["verdicts"]):
+    if any(each["verdict"] == ABSTAINED for row in rows for each in row["verdicts"]):
         say(_OTHER_CAUSES.format(space=space), "dim")
     next_steps = {each["document"]: each["next_step"] for row in rows for each in row["verdicts"]}
     for document, look in next_steps.items():
@@ -141,7 +142,7 @@ def _denial_row(denial: Step, own_space: str) -> dict[str, Any]:
     }
 
 
-def _verdict_row(source: str, verdict: bool | None, own_space: str) -> dict[str, Any]:
+def _verdict_row(source: str, verdict: Verdict | None, own_space: str) -> dict[str, Any]:
     prefix, _, key = source.partition("/")
     space, _, policy = prefix.partition(".")
     document = f"{space or own_space}/{key}"

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.execution.triggers import Trigger
@@ -15,16 +15,23 @@ from cluster.documents.meter import METER, Exhausted
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import StaleEdit
 from cluster.documents.stored_formats.rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
+from cluster.documents.verdicts import Abstention, NoVerdict
 
 if TYPE_CHECKING:
     from cluster.documents.execution.program import DocumentProgram
 
+_DENIED_BY_VERDICT: Final = b'{"by":"verdict"}'
+
 
 def caught_outcome(program: DocumentProgram, invocation: Invocation, trigger: Trigger | None) -> Outcome:
-    """Return the outcome for a limit, a fault or (in format 1) a refusal. These take effect even if the handler catches
-    them.
+    """Return the outcome for a limit, a fault, the lack of a verdict or (in format 1) a refusal. These take effect even if the
+    handler catches them.
     """
     check_no_fault()
+    if isinstance(METER.refusal, Abstention) and (trigger is None or trigger.returns_refusal):
+        return Outcome(Code.DENIED, _DENIED_BY_VERDICT)
+    if isinstance(METER.refusal, NoVerdict):  # a denial would leave an alarm due forever
+        return failed_outcome(program, METER.refusal, invocation)
     if METER.limit:
         return exhausted_outcome(program, Exhausted(METER.limit), invocation)
     assert METER.refusal is not None

@@ -65,6 +65,7 @@ class Update(Struct, frozen=True):
     doubt: set if the value may rest on a stale link (`cluster.shard.model.link_freshness`). Applying the update ignores it.
     overdraws: whether the update may use `SPARE_BYTES`. Leaders set it from log version 5 on.
     shared: whether all documents of the subscriber's space receive this value. Set only on request, and never logged.
+    abstains: for a permit that is not granted, that the policy has not said no either. Never logged.
     """
 
     link: str
@@ -76,6 +77,7 @@ class Update(Struct, frozen=True):
     doubt: int | UnsetType = UNSET
     overdraws: bool | UnsetType = UNSET
     shared: bool | UnsetType = UNSET
+    abstains: bool | UnsetType = UNSET
 
     @property
     def key(self) -> str:

@@ -1,5 +1,7 @@
 """The caches for the results of one document's gate and policies. A write costs time only for the results that it drops.
 
+The result of a policy that has failed is None.
+
 Tracking keys makes each evaluation slower, so a document uses `ResultsByField` until it has a permit, and then `ResultsByKey`.
 """
 
@@ -22,7 +24,7 @@ LOOKUP_BYTES: Final = 400
 Asked = tuple[Policy, Principal]
 
 
-class ResultsByField(dict[Asked, tuple[bool, Reads]]):
+class ResultsByField(dict[Asked, tuple[bool | None, Reads]]):
     """Each result with the fields that it has read, grouped by those fields."""
 
     __slots__ = ("_groups",)
@@ -32,7 +34,7 @@ class ResultsByField(dict[Asked, tuple[bool, Reads]]):
     def __init__(self) -> None:
         self._groups: dict[Reads, set[Asked]] = NO_ENTRIES
 
-    def put(self, asked: Asked, is_allowed: bool, reads: Reads) -> None:
+    def put(self, asked: Asked, is_allowed: bool | None, reads: Reads) -> None:
         """Cache a new result."""
         self[asked] = (is_allowed, reads)
         if reads in self._groups:
@@ -58,7 +60,7 @@ class ResultsByField(dict[Asked, tuple[bool, Reads]]):
         self._groups = NO_ENTRIES
 
 
-class ResultsByKey(dict[Asked, tuple[bool, list[tuple[str, Key]]]]):
+class ResultsByKey(dict[Asked, tuple[bool | None, list[tuple[str, Key]]]]):
     """Each result with the keys that it has read in each field, indexed by those keys.
 
     Invariant: while `outdated` is the same object, it names every principal that has lost a result, or whose result could not
@@ -76,7 +78,7 @@ class ResultsByKey(dict[Asked, tuple[bool, list[tuple[str, Key]]]]):
         """The approximate memory of the index."""
         return LOOKUP_BYTES * sum(map(len, self._readers.values()))
 
-    def put(self, asked: Asked, is_allowed: bool, reads: list[tuple[str, Key]]) -> None:
+    def put(self, asked: Asked, is_allowed: bool | None, reads: list[tuple[str, Key]]) -> None:
         """Cache a new result."""
         self[asked] = (is_allowed, reads)
         for field, key in reads:

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.execution.answers import WITHOUT_CODE
-from cluster.documents.runtime import ADOPT_CHANNEL, ANSWER_CHANNEL, NOT_ALLOWED, Answers, Code, refusal_of
+from cluster.documents.runtime import ADOPT_CHANNEL, ANSWER_CHANNEL, NO_VERDICT, NOT_ALLOWED, Answers, Code, refusal_of
 from cluster.errors import (
     AnsweredError,
     BudgetExceeded,
@@ -40,6 +40,7 @@ DENIED_BY: Final = {
     "ask": "the document's gate no longer admits the recipient of this ask",
     "delete": "you are not allowed to delete this document",
     "guests": "the document's code does not admit guests",
+    "verdict": NO_VERDICT,
 }
 _FAILED: Final = {
     "": "the document's gate raised an error",

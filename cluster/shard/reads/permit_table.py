@@ -17,6 +17,7 @@ from typing import Final, Generic, TypeVar
 import msgspec
 
 from cluster.documents.handlers.links import decode_update
+from cluster.documents.verdicts import ABSTAINED, Verdict
 from cluster.errors import Overloaded, PermissionDenied, Unavailable
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
@@ -36,6 +37,7 @@ class Subscription:
     """The state that all permits have.
 
     failure: None while the permit is granted, `DENIED`, or why it is undecided.
+    decision: the last decision. It is current only while `failure` is None or `DENIED`.
     has_ended: whether the subscription has failed. After other interruptions, it resumes by itself.
     """
 
@@ -43,6 +45,7 @@ class Subscription:
     order: SubscribeOrder
     id: int = field(default=0, init=False)
     failure: Failure | None = field(default=_UNDECIDED, init=False)
+    decision: Verdict = field(default=ABSTAINED, init=False)
     has_ended: bool = field(default=False, init=False)
 
     def operation(self, kind: Kind) -> Operation:
@@ -133,6 +136,7 @@ class PermitTable(Generic[P]):
             self._suspend(permit, _UNDECIDED, now_ms)
         else:
             permit.failure = None if decision.present else DENIED
+            permit.decision = ABSTAINED if decision.abstains is True else decision.present
             self.waiting.pop(permit, None)
 
     def _suspend(self, permit: P, failure: Failure, now_ms: float) -> None:

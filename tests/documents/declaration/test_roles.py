@@ -68,14 +68,14 @@ def check(ticket, org, who):
     return ticket.run(Invocation("check", payload, ANN, 0, bytes(32), 2, caller=caller))
 
 
-def test_a_role_has_the_senders_verdict_and_admits_nobody_without_a_valid_key(ticket):
+def test_a_role_has_the_senders_verdict_and_abstains_without_a_valid_key(ticket):
     answers = {org: json.loads(check(ticket, org, ANN).answer) for org in ("acme", "other", "", "x" * 5000)}
-    assert list(answers.values()) == [True, False, False, False]
+    assert list(answers.values()) == [True, False, {"by": "verdict"}, {"by": "verdict"}]
 
 
 @pytest.mark.parametrize(("org", "who"), [("acme", BOB), ("third", ANN)])
 def test_a_missing_verdict_fails_the_command(ticket, org, who):
-    assert f"LookupError: is_agent is another document's policy, and its result for {who}" in check(ticket, org, who).error
+    assert f"NoVerdict: is_agent is another document's policy, and its result for {who}" in check(ticket, org, who).error
 
 
 def test_a_document_names_the_sources_of_its_roles(ticket):

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES
+from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.fibers import FIBERS
 from cluster.documents.runtime import ADDED_CHANNEL, HTTP_CHANNEL, Limits, LinkUses
 from cluster.errors import (
@@ -1020,7 +1021,7 @@ def test_messages_and_connections_are_logged_with_their_verdicts(with_roles: Par
 
 def test_verdicts_count_toward_the_size_of_an_entry(with_roles: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "ENTRY_BYTES_MAX", 200)
-    job = Job(with_verdicts(with_roles.add("a", 1), VERDICTS), -1, [])
+    job = Job(with_verdicts(with_roles.add("a", 1), VERDICTS, FORMAT), -1, [])
     assert list_sizes(make_batch(with_roles, jobs=[job, job])) == [1, 1]
 
 

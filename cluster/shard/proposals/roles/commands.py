@@ -14,7 +14,7 @@ from cluster.documents.api.roles import ROLES_MAX
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runtime import CONNECT_CHANNEL, Invocation, Limits, Program
 from cluster.documents.seeds import SEED_BYTES
-from cluster.documents.verdicts import Caller, Probe, Verdicts
+from cluster.documents.verdicts import Caller, Probe, Verdicts, as_logged
 from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId, Principal
@@ -36,22 +36,23 @@ class CommandWithVerdicts(LogCommand, array_like=True, frozen=True, gc=False):
         return LogCommand(*astuple(self)[:_FIELDS])
 
 
-def with_verdicts(command: LogCommand, verdicts: Verdicts) -> LogCommand:
-    """Return a command that carries these verdicts, if there are any."""
+def with_verdicts(command: LogCommand, verdicts: Verdicts, semantics: int) -> LogCommand:
+    """Return a command for code of these semantics that carries these verdicts, if there are any."""
     if not verdicts:
         return command
     assert len(verdicts) <= 2 * ROLES_MAX, "they are those of a sender and of its guest"
-    return CommandWithVerdicts(*astuple(command)[:_FIELDS], dict(sorted(verdicts.items())))  # type: ignore[call-arg]
+    logged = {source: as_logged(verdicts[source], semantics) for source in sorted(verdicts)}
+    return CommandWithVerdicts(*astuple(command)[:_FIELDS], logged)  # type: ignore[call-arg]
 
 
 def with_viewer_verdicts(connect: LogCommand, live: LiveDocument | None) -> LogCommand:
     """Return a connect command with the verdicts that its watch has obtained."""
-    if live is None or live.instance is None or live.instance.roles is None:
+    if live is None or live.program is None or live.instance is None or live.instance.roles is None:
         return connect
     roles = live.instance.roles
     known = roles.verdicts_of(Principal.parse(connect.principal))
     sources = roles.sources(roles.uses.of_request(CONNECT_CHANNEL, b""))
-    return with_verdicts(connect, {source: known[source] for source in sources if source in known})
+    return with_verdicts(connect, {source: known[source] for source in sources if source in known}, live.program.semantics)
 
 
 def try_creation(
@@ -63,7 +64,7 @@ def try_creation(
     """
     who = Principal.parse(creation.principal)
     document = DocumentId(creation.space, creation.key)
-    sources = Probe(partial(task.is_granted, creation.space, who))
+    sources = Probe(lambda source: as_logged(task.guess(creation.space, who, source), program.semantics))
     invocation = Invocation(creation.channel, creation.payload, who, now_ms, bytes(SEED_BYTES), 1, 1, limits)
     invocation.caller = Caller(who, sources)
     try:
