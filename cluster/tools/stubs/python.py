@@ -77,6 +77,10 @@ METHODS: Final = (
 )
 """The members of every generated class. A channel with one of these names gets a trailing underscore."""
 WIDTH: Final = 120
+_ENDS_DOCSTRING: Final = re.compile(r'\\|"(?=""|"?\Z)')
+"""Matches each backslash, and each quote that would close a docstring or touch its closing quotes."""
+_NOT_IN_SOURCE: Final = re.compile(r"[\0-\x08\x0e-\x1b\x7f\ud800-\udfff]")
+"""Matches control characters and lone surrogates, some of which a source file cannot hold."""
 
 
 def python_stub(schema: Schema, space: str, *, blocking: bool = False) -> str:
@@ -436,9 +440,8 @@ def _signature(name: str, parameters: list[str], result: str, indent: str, how: 
 
 def _docstring(text: str, indent: int = 4) -> str:
     """Format the author's text as a docstring, escaping anything that would terminate it."""
-    lines = text.replace("\\", "\\\\").replace('"""', '\\"\\"\\"').strip().splitlines() or [""]
-    if lines[-1].endswith('"'):
-        lines[-1] = lines[-1][:-1] + '\\"'
+    escaped = _ENDS_DOCSTRING.sub(r"\\\g<0>", text.strip())
+    lines = _NOT_IN_SOURCE.sub(lambda found: ascii(found[0])[1:-1], escaped).splitlines() or [""]
     margin = " " * indent
     body = f"\n{margin}".join(line.rstrip() for line in lines)
     body = "\n".join(line.rstrip() for line in body.split("\n"))
