@@ -22,6 +22,7 @@ wasm/                 (optional) documents compiled to WebAssembly
 typescript/           (optional) the library and build tool for documents written in TypeScript
 verdicts.py           the results of other documents' policies, and the caller whose results code may use
 meter.py              the execution budget of the running command
+truth.py              fails a truth test whose result cannot depend on the value
 fibers.py             lets long work on one document pause, and resume in a later turn
 pause_marks.py        marks the functions below which a fiber may pause
 discarded.py          frees large states in portions

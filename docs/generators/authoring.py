@@ -139,7 +139,10 @@ PYTHON: Final = (
     "- `sum` adds floats one by one, as Python 3.11 does. Later versions reduce rounding errors, so their sums can differ.",
     "- Powers and functions such as `exp` and `sin` return the float nearest to the exact result. CPython does not guarantee",
     "  this, so the last digit can differ.",
-    "- `isalpha`, `upper` and similar methods recognize only the letters of Unicode 3.2. `repr` shows newer letters unescaped.",
+    "- Testing the truth of a function, method, iterator or coroutine, which is always true in CPython, fails the command with",
+    "  a `TruthError` that code cannot catch. Call, consume or await the value, or write `is not None`.",
+    "- `isalpha`, `upper` and similar methods follow Unicode 14, as Python 3.11 does.",
+    "- `repr` does not escape characters that are newer than Unicode 3.2.",
     "- Whichever Python version a node runs, built-in types have the attributes that they have in Python 3.11, and",
     "  `fromisoformat` behaves as in Python 3.13.",
 )

@@ -10,6 +10,23 @@ from tests.documents.conftest import Stage, loaded
 from tests.documents.rule_cases import Cases, error_of, observed, result_of, source_of
 
 RESULTS = {
+    "letters, moduli and principals": Cases(
+        9,
+        [
+            ("'STRA\u1e9eE'.lower()", "stra\u1e9ee", "stra\xdfe"),
+            ("'STRA\u1e9eE'.casefold()", "stra\u1e9ee", "strasse"),
+            ("'\u0221'.isalpha()", "False", "True"),
+            ("'\u2066'.isprintable()", "True", "False"),
+            ("'\u019b\U00010d70\u018d\uffff\xe9'.upper()", *["\u019b\U00010d70\u018d\uffff\xc9"] * 2),
+            ("pow(2, 3, Decimal(7))", "AttributeError", "1"),
+            ("pow(2, 3, 7.0)", "AttributeError", "TypeError"),
+            ("pow(2, Decimal(3), 7)", "1", "1"),
+            ("Principal(5, 'acme')", "5@acme", "TypeError"),
+            ("Principal('ann', object())", None, "TypeError"),
+            ("replace(ctx.sender, agent=object())", None, "TypeError"),
+        ],
+        module="from dataclasses import replace; from decimal import Decimal",
+    ),
     "builtins": Cases(
         2,
         [

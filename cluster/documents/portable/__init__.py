@@ -3,7 +3,7 @@
 attributes.py         the allowlist of attributes on built-in types, and their replacements
 iso_8601.py           fromisoformat for dates and times
 decimal_format.py     format specifications for decimals
-unicode_versions.py   Unicode characters that the oldest supported Python does not know
+unicode_versions.py   hides the changes to Unicode since the oldest supported Python
 sorting.py            a sort with a fixed sequence of comparisons
 searches.py           the error message of `index`
 eager_annotations.py  eager evaluation of annotations, which Python 3.14 defers

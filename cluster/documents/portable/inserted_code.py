@@ -8,6 +8,7 @@ expression, and coverage would otherwise report lines that did not run.
 from __future__ import annotations
 
 import ast
+from collections.abc import Callable
 
 from cluster.documents.source import children, walk
 
@@ -35,6 +36,19 @@ def call(name: str, *arguments: ast.expr) -> ast.Call:
 def arguments(*names: str) -> ast.arguments:
     """Return the parameter list of a function."""
     return ast.arguments([], [ast.arg(each) for each in names], None, [], [], None, [])
+
+
+def rewrite_conditions(node: ast.AST, rewrite: Callable[[ast.expr], ast.expr]) -> None:
+    """Replace each expression whose truth this node tests, except for the operands of `and` and `or`."""
+    match node:
+        case ast.If() | ast.While() | ast.IfExp() | ast.Assert():
+            node.test = rewrite(node.test)
+        case ast.UnaryOp(op=ast.Not()):
+            node.operand = rewrite(node.operand)
+        case ast.comprehension():
+            node.ifs = [rewrite(test) for test in node.ifs]
+        case ast.match_case(guard=ast.expr() as guard):
+            node.guard = rewrite(guard)
 
 
 def place_at(node: ast.stmt | ast.ExceptHandler, statements: list[ast.stmt]) -> list[ast.stmt]:

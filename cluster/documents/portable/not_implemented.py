@@ -11,7 +11,7 @@ import ast
 from collections.abc import Iterable
 from typing import Any, Final
 
-from cluster.documents.portable.inserted_code import call
+from cluster.documents.portable.inserted_code import call, rewrite_conditions
 from cluster.documents.source import is_special, walk
 
 _STAND_IN: Final = object()
@@ -41,15 +41,8 @@ def reaches_not_implemented(trees: Iterable[ast.Module]) -> bool:
 def allow_testing(tree: ast.Module) -> None:
     """Rewrite the conditions of an instrumented module in place."""
     for node in walk(tree):
+        rewrite_conditions(node, _testable)
         match node:
-            case ast.If() | ast.While() | ast.IfExp() | ast.Assert():
-                node.test = _testable(node.test)
-            case ast.UnaryOp(op=ast.Not()):
-                node.operand = _testable(node.operand)
-            case ast.comprehension():
-                node.ifs = [_testable(test) for test in node.ifs]
-            case ast.match_case(guard=ast.expr() as guard):
-                node.guard = _testable(guard)
             case ast.Call(ast.Name("bool"), [value]) if not isinstance(value, ast.Starred):
                 node.args = [_testable(value)]
     _Operands().visit(tree)

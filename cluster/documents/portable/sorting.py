@@ -16,6 +16,7 @@ from uuid import UUID
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, with_allowance
 from cluster.documents.stored_formats.rules import PORTABILITY
+from cluster.documents.truth import truth
 from cluster.ids import Principal
 
 _ORDERED: Final = frozenset({bool, int, float, Decimal, str, bytes, date, datetime, time, timedelta, UUID, Principal})
@@ -30,7 +31,7 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
         items.sort(key=key, reverse=reverse)
         return
 
-    reverse = bool(reverse)  # Python 3.11 accepts only integers
+    reverse = truth(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
         indexes = list(range(len(keys)))

@@ -1,12 +1,12 @@
 """The differences between Unicode 14, which Python 3.11 uses, and the Unicode versions of later supported Pythons.
 
-The methods of `str` classify characters by Unicode 3.2, which every Python includes (sandbox/builtin_methods.py). This module
-covers the rest: how the interpreter itself parses names, escapes and digits, and old characters whose properties have changed.
+They affect the methods of `str`, and how the interpreter itself parses names, escapes and digits.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final
 
 _ADDED: Final = """
@@ -19,14 +19,41 @@ _ADDED: Final = """
 1FBCB-1FBEF 2B739 2EBF0-2EE5D 31350-323AF
 """
 """The code points that Unicode 15.0 to 16.0 assigned, in hexadecimal."""
-_NEWER: Final = re.compile("[" + re.sub(r"(\w+)\s*", lambda code: chr(int(code[1], 16)), _ADDED.lstrip()) + "]")
+_NEWER_RANGES: Final = re.sub(r"(\w+)\s*", lambda code: chr(int(code[1], 16)), _ADDED.lstrip())
+_NEWER: Final = re.compile(f"[{_NEWER_RANGES}]")
 
 JOINERS: Final = "\u200c\u200d\u30fb\uff65"
 """Old characters that may continue an identifier since Unicode 15.1."""
-NUMERALS: Final = "\u4e24\u4eac\u4fe9\u5006\u62d0\u6d1e\u7695\u79ed\u920e\u94a9"
-"""Old ideographs that are numeric since Unicode 15.1."""
-WITHOUT_CAPITALS: Final = str.maketrans("\ua7dc\ua7cb", "\u019b\u0264")
-"""A translation table that undoes the upper-case mappings that Unicode 16 added for two old letters."""
+
+_UNASSIGNED: Final = "\uffff"
+_ALIKE: Final = {
+    "\u018d": "\u019b\u0264",  # letters that gained a capital
+    "\ua71d": "\u10fc\ua7f2\ua7f3\ua7f4\uab69",  # modifier letters that became lower case
+    "\u2063": JOINERS[:2],
+    "\u2e00": JOINERS[2:],
+    "\U00010000": "\u4e24\u4eac\u4fe9\u5006\u62d0\u6d1e\u7695\u79ed\u920e\u94a9",  # ideographs that became numeric
+    "\U0001171d": "\U0001171e",  # a mark that became spacing
+}
+"""The characters whose properties have changed, by their stand-in.
+
+In every version, a stand-in has the properties that they have in Unicode 14, and is not part of any case mapping.
+"""
+_STAND_INS: Final = {each: stand_in for stand_in, changed in _ALIKE.items() for each in stand_in + changed}
+_MASKED: Final = re.compile(f"[{_NEWER_RANGES}{_UNASSIGNED}{''.join(_STAND_INS)}]")
+_STAND_IN: Final = re.compile(f"[{_UNASSIGNED}{''.join(_ALIKE)}]")
+
+
+def as_in_unicode_14(text: str) -> tuple[str, Callable[[str], str]]:
+    """Mask the characters that differ by version. Returns the masked text and a function that restores them in order."""
+    masked = _MASKED.findall(text)
+    if not masked:
+        return text, str
+    originals = iter(masked)
+
+    def restore(changed: str) -> str:
+        return _STAND_IN.sub(lambda found: next(originals, found[0]), changed)
+
+    return _MASKED.sub(lambda found: _STAND_INS.get(found[0], _UNASSIGNED), text), restore
 
 
 def has_newer(text: str) -> bool:

@@ -4,14 +4,13 @@ Instrumentation rewrites `value.join` to `guarded_method(value, "join")`. For a 
 of this module that charges before it does the work. For any other type it returns the attribute itself, so `super()` and an
 author's own methods with the same name work as usual.
 
-Invariant: results match Python's, except that characters are classified by Unicode 3.2, which every Python includes.
+Invariant: results match Python's, except that characters are always classified by Unicode 14, as in Python 3.11.
 """
 
 from __future__ import annotations
 
 import functools
 import typing
-import unicodedata
 from abc import ABCMeta
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Set
@@ -38,7 +37,7 @@ from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
-from cluster.documents.portable.unicode_versions import JOINERS, NUMERALS, WITHOUT_CAPITALS
+from cluster.documents.portable.unicode_versions import as_in_unicode_14
 from cluster.documents.sandbox import date_formats, datetimes, formatting, text_encodings
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
 from cluster.documents.sandbox.constants import check_mutable, mutator
@@ -68,11 +67,12 @@ from cluster.documents.stored_formats.rules import (
     STEP_ALLOWANCE,
     TEXT_ENCODINGS,
     UNBOUND_MUTATORS,
+    UNICODE_14,
 )
+from cluster.documents.stored_formats.unicode_3_2 import as_in_unicode_3_2
+from cluster.documents.truth import tested, truth
 
 _Guard = Callable[..., Any]
-_LETTERS = unicodedata.ucd_3_2_0
-_UNKNOWN: Final = "\ufffd"
 
 
 def guarded_method(value: Any, name: str) -> Any:
@@ -397,13 +397,6 @@ def _decode(value: bytes, /, encoding: str = "utf-8", errors: str = "strict") ->
     return text_encodings.decode(value, encoding, errors)
 
 
-_RECLASSIFIED: Final = {
-    "isidentifier": dict.fromkeys(map(ord, JOINERS), "0"),
-    "isnumeric": dict.fromkeys(map(ord, NUMERALS), "0"),
-}
-"""For each method, maps the characters that only some Python versions accept to one that all versions accept."""
-
-
 def _cased(name: str) -> _Guard:
     native_bytes = getattr(bytes, name, None)
 
@@ -413,34 +406,27 @@ def _cased(name: str) -> _Guard:
             return native_bytes(value) if native_bytes is not None else getattr(value, name)()
         if value.isascii():
             return getattr(value, name)()
-        known, restored = in_known_letters(value)
-        if name in _RECLASSIFIED and METER.semantics >= PORTABILITY:
-            known = known.translate(_RECLASSIFIED[name])
+        known, restored = in_known_letters(value, name)
         changed = getattr(known, name)()
-        return changed if isinstance(changed, bool) else restored(changed.translate(WITHOUT_CAPITALS))
+        return changed if isinstance(changed, bool) else restored(changed)
 
     return guarded
 
 
-def in_known_letters(text: str) -> tuple[str, Callable[[str], str]]:
-    """Mask the characters that are not in Unicode 3.2. Returns the masked text and a function that restores them in order."""
+def in_known_letters(text: str, method: str = "") -> tuple[str, Callable[[str], str]]:
+    """Mask the characters that Pythons treat differently. Returns the masked text and a function that restores them in order.
+
+    method: the method of `str` that will receive the text, if any.
+    """
     if text.isascii():
         return text, str
     charge(len(text))
-    known = "".join(letter if _LETTERS.category(letter) != "Cn" else _UNKNOWN for letter in text)
-    unknown = iter([letter for letter, sign in zip(text, known, strict=True) if sign == _UNKNOWN])
-
-    def restore_unknown(changed: str) -> str:
-        if _UNKNOWN not in changed:
-            return changed
-        return "".join(next(unknown, letter) if letter == _UNKNOWN else letter for letter in changed)
-
-    return known, restore_unknown
+    return as_in_unicode_14(text) if METER.semantics >= UNICODE_14 else as_in_unicode_3_2(text, method, METER.semantics)
 
 
 def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed: bool = False) -> bytes:
     charge_items(max(length, 0))
-    packed = value.to_bytes(length, byteorder, signed=signed)
+    packed = value.to_bytes(length, byteorder, signed=tested(signed))
     if value and not packed and METER.semantics >= PORTABILITY:  # some Python versions fit -1 into zero bytes
         raise OverflowError("int too big to convert")
     return packed
@@ -449,7 +435,7 @@ def _to_bytes(value: int, /, length: int = 1, byteorder: Any = "big", *, signed:
 def _from_bytes(bytes: Any, byteorder: Any = "big", *, signed: bool = False) -> int:
     if len(charge_copy(bytes)) > 256:
         raise OverflowError("integers in a document are limited to 2048 bits")
-    return bounded(int.from_bytes(bytes, byteorder, signed=signed))
+    return bounded(int.from_bytes(bytes, byteorder, signed=tested(signed)))
 
 
 def _is_integer(value: Any, /) -> bool:
@@ -594,7 +580,7 @@ def _split(name: str) -> _Guard:
 def _splitlines(value: Any, /, *arguments: Any, **named: Any) -> Any:
     charge(1 + len(value) // 2)
     if METER.semantics >= PORTABILITY:  # Python 3.11 accepts only an integer for `keepends`
-        return value.splitlines(*map(bool, arguments), **{name: bool(flag) for name, flag in named.items()})
+        return value.splitlines(*map(truth, arguments), **{name: truth(flag) for name, flag in named.items()})
     return value.splitlines(*arguments, **named)
 
 

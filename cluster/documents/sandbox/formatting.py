@@ -37,6 +37,7 @@ from cluster.documents.state.values.record import repr_of_record
 from cluster.documents.state.values.scalars import ENCODED_SCALARS
 from cluster.documents.stored_formats.rules import (
     BOUNDED_ERRORS,
+    CHECKED_PARTS,
     EMPTY_DATACLASS_TEXT,
     EXCEPTION_TEXT,
     FULL_METERING,
@@ -46,6 +47,7 @@ from cluster.documents.stored_formats.rules import (
     TEXT_NESTING,
     VALUE_FORMATTING,
 )
+from cluster.documents.truth import tested
 from cluster.errors import InvalidName
 from cluster.foundation.import_alias import PACKAGE
 from cluster.ids import Position, Principal
@@ -93,7 +95,7 @@ def escape_html(s: str, quote: bool = True) -> str:
     """html.escape(s)."""
     charge_items(6 * len(s))
     text = _plain_text(s).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
-    return text.replace('"', "&quot;").replace("'", "&#x27;") if quote else text
+    return text.replace('"', "&quot;").replace("'", "&#x27;") if tested(quote) else text
 
 
 def quote(string: str, safe: str = "/", encoding: None = None, errors: None = None) -> str:
@@ -322,6 +324,8 @@ def _text_of(value: object) -> str:
     own = own_method(value, "__str__")
     if own is not None:
         return _own_text(own(), "__str__")
+    if isinstance(value, Position) and METER.semantics >= CHECKED_PARTS:
+        return f"{value.epoch:d}.{value.index:d}"  # `replace` accepts any object, whose text may have an address
     if isinstance(value, (ENCODED_SCALARS, time, timezone, ZoneInfo, Position)):
         return str(value)
     return _repr_of(value, NESTING_MAX)

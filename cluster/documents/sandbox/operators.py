@@ -49,6 +49,7 @@ from cluster.documents.state.iterables import is_among, metered
 from cluster.documents.state.large_values import charge_key
 from cluster.documents.stored_formats import format_1
 from cluster.documents.stored_formats.rules import (
+    DECIMAL_MODULUS,
     EMPTY_DATACLASS_IDENTITY,
     ENUM_VALUES,
     FROZEN_CONSTANTS,
@@ -311,6 +312,13 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     """base ** exp, optionally modulo `mod`."""
     if METER.semantics < POWERS and (isinstance(base, float) or isinstance(exp, float)):
         return format_1.power(base, exp, charge)
+
+    if mod is not None and METER.semantics >= DECIMAL_MODULUS and isinstance(base, int | float | Decimal):
+        if not all(isinstance(each, int | Decimal) for each in (base, exp, mod)):
+            raise TypeError("pow() with a modulus takes only integers and decimals")
+        if isinstance(base, int) and isinstance(exp, int) and isinstance(mod, Decimal):
+            charge(exp.bit_length())
+            base = Decimal(base)
 
     if isinstance(base, int) and isinstance(exp, int):
         if mod is not None:

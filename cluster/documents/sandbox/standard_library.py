@@ -70,6 +70,7 @@ from cluster.documents.stored_formats.rules import (
     PYTHON_LIBRARY,
     SHARED_IMMUTABLES,
 )
+from cluster.documents.truth import tested
 
 _MISSING: Final = object()
 _GUARD_BITS: Final = 64
@@ -246,12 +247,12 @@ def groupby(iterable: Iterable[Any], key: Callable[[Any], Any] | None = None) ->
 
 def takewhile(predicate: Callable[[Any], Any], items: Iterable[Any], /) -> Lazy[Any]:
     """itertools.takewhile."""
-    return Lazy(item for item in itertools.takewhile(predicate, _each(items)))
+    return Lazy(item for item in itertools.takewhile(lambda each: tested(predicate(each)), _each(items)))
 
 
 def dropwhile(predicate: Callable[[Any], Any], items: Iterable[Any], /) -> Lazy[Any]:
     """itertools.dropwhile."""
-    return Lazy(item for item in itertools.dropwhile(predicate, _each(items)))
+    return Lazy(item for item in itertools.dropwhile(lambda each: tested(predicate(each)), _each(items)))
 
 
 def starmap(function: Callable[..., Any], items: Iterable[Any], /) -> Lazy[Any]:
@@ -312,7 +313,7 @@ def zip_longest(*sources: Iterable[Any], fillvalue: Any = None) -> Lazy[Any]:
 
 def compress(data: Iterable[Any], selectors: Iterable[Any]) -> Lazy[Any]:
     """itertools.compress."""
-    return Lazy(item for item in itertools.compress(_each(data), _each(selectors)))
+    return Lazy(item for item in itertools.compress(_each(data), map(tested, _each(selectors))))
 
 
 def repeat(object: Any, times: int | None = None) -> Lazy[Any]:
@@ -390,7 +391,7 @@ def merge(*iterables: Iterable[Any], key: Callable[[Any], Any] | None = None, re
         charge(comparisons * (1 + charge_traversal([value])))
         return value
 
-    return Lazy(item for item in heapq.merge(*map(_each, iterables), key=compared, reverse=reverse))
+    return Lazy(item for item in heapq.merge(*map(_each, iterables), key=compared, reverse=tested(reverse)))
 
 
 def _in_order(native: Callable[..., Any]) -> Callable[..., Any]:
@@ -433,7 +434,7 @@ def methodcaller(name: str, /, *args: Any, **kwargs: Any) -> Callable[[Any], Any
 
 
 def _testing(native: Callable[[Any], bool]) -> Callable[[Any], bool]:
-    return functools.wraps(native)(lambda value, /: native(testable(value)))
+    return functools.wraps(native)(lambda value, /: native(testable(tested(value))))
 
 
 def _comparing(native: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:

@@ -1,6 +1,6 @@
 """Support for `with` statements in author code, and the `contextlib` module.
 
-Invariant: budget exhaustion and process faults propagate through every `with`, whatever its `__exit__` returns.
+Invariant: budget exhaustion, process faults and TruthError propagate through every `with`, whatever its `__exit__` returns.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import METER, Fault
 from cluster.documents.sandbox.exception_messages import charge_caught
+from cluster.documents.truth import TruthError, tested
 
 
 class Managed:
@@ -29,10 +30,10 @@ class Managed:
         if isinstance(error, MemoryError | RecursionError | SystemError):
             METER.fault = METER.fault or error
             raise Fault(str(error)) from error
-        if error is not None and not isinstance(error, Exception):
+        if isinstance(error, TruthError) or not isinstance(error, Exception | None):
             return False
         charge_caught(error)
-        return bool(type(self._value).__exit__(self._value, kind, error, None)) and error is not None
+        return bool(tested(type(self._value).__exit__(self._value, kind, error, None))) and error is not None
 
 
 class Suppress:

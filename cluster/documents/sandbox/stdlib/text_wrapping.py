@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from cluster.documents.meter import charge, charge_items, enter_call, leave_call
 from cluster.documents.sandbox.builtin_methods import guarded_method, in_known_letters
+from cluster.documents.truth import checking, tested
 
 
 class _Wrapper(textwrap.TextWrapper):
@@ -54,7 +55,8 @@ def indent(text: str, prefix: str, predicate: Callable[[str], Any] | None = None
     charge(len(lines))
     charge_items(len(text) + len(lines) * len(prefix))
     enter_call()
-    done = [prefix + line if (predicate or str.strip)(line) else line for line in lines]
+    selects = checking(predicate or str.strip)
+    done = [prefix + line if tested(selects(line)) else line for line in lines]
     leave_call()
     return "".join(done)
 
