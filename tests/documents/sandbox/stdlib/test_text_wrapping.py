@@ -19,7 +19,7 @@ def test_a_space_before_a_word_that_is_broken_stays_as_in_the_oldest_python() ->
 
 
 def test_letters_known_only_to_newer_pythons_are_not_letters_and_are_unchanged() -> None:
-    newer = "\u1c90" * 2  # letters since Unicode 11
+    newer = "\U00011f04" * 2  # letters since Unicode 15
     assert wrap("xy abcd-ef", 8) == ["xy abcd-", "ef"], "a line may end at a hyphen between letters"
     assert wrap(f"xy ab{newer}-ef \ufffd{newer}", 8) == ["xy", f"ab{newer}-ef", f"\ufffd{newer}"]
 
