@@ -53,19 +53,13 @@ class Problem(NamedTuple):
     """A deployment finding for a declaration that appears to restrict access to data but does not.
 
     where: the class and the name of its member.
-    refuses: whether strict code is rejected (see `Stamp.is_strict`). It is False if the declaration may well be intentional,
-    in which case this is only a warning.
+    refuses: whether strict code fails to load (see `Stamp.is_strict`). If False, only a new deployment is rejected.
     """
 
     where: tuple[type, str]
     reason: str
     replacement: str
     refuses: bool = True
-
-    @property
-    def warning(self) -> tuple[str, str]:
-        """The name of the member and the warning message."""
-        return self.where[1], f"{self.reason}: {self.replacement}"
 
 
 class ResolvedPolicy(NamedTuple):

@@ -3,6 +3,7 @@
 class_reader.py    reads a class's handlers, fields, policies and views, and collects all errors
 class_source.py    facts about a class that only its source code reveals
 declaration.py     Declaration: the result of reading a class
+mistakes.py        Mistake: an error in a declaration that rejects only a new deployment
 channels.py        handlers with the schemas of their parameters; views and exports
 routes.py          routes requests to `@read.http` and `@on.http` handlers
 scopes.py          resolves the policy of a scoped index to its space
@@ -11,7 +12,7 @@ roles.py           the policies that a class takes from other documents
 link_uses.py       the links and roles that each operation and export can read
 reachability.py    the definitions that a function can reach
 aggregates.py      queries that combine the exports of all documents of a class
-overrides.py       detects overrides of fields and handlers that expose more than they appear to
+overrides.py       detects overrides of fields that expose more than they appear to
 base_check.py      verifies that Moot's base classes admit only principals that the author named
 stateless_gate.py  gates that are evaluated without a document
 presence.py        Presence fields: ephemeral values that connections share

@@ -6,7 +6,7 @@ import ast
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from cluster.documents.source import is_of_self, set_on_self, walk
+from cluster.documents.source import set_on_self
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,13 +17,11 @@ class ClassSource:
     decorators: the number of `on` and `read` decorators on each method, by name.
     allows: for each `name = call(..., allow=Class.policy)` or `name = read.policy_of(Class.policy, ...)`, the text
     `Class.policy` by name.
-    tested: a pair (method, attribute) for each attribute of `self` that a method uses as a condition.
     """
 
     written: frozenset[str] = frozenset()
     decorators: Mapping[str, int] = field(default_factory=dict)
     allows: Mapping[str, str] = field(default_factory=dict)
-    tested: tuple[tuple[str, str], ...] = ()
 
 
 def source_in(body: ast.ClassDef) -> ClassSource:
@@ -33,8 +31,7 @@ def source_in(body: ast.ClassDef) -> ClassSource:
         name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)
         for name, function in functions.items()
     }
-    tested = tuple((name, attribute) for name, function in functions.items() for attribute in _tested_in(function))
-    return ClassSource(frozenset(set_on_self(body)), decorators, dict(_allows_in(body)), tested)
+    return ClassSource(frozenset(set_on_self(body)), decorators, dict(_allows_in(body)))
 
 
 def _allows_in(body: ast.ClassDef) -> Iterator[tuple[str, str]]:
@@ -47,22 +44,3 @@ def _allows_in(body: ast.ClassDef) -> Iterator[tuple[str, str]]:
                 for policy in policies:
                     if isinstance(policy, ast.Attribute):
                         yield name, ".".join(ast.unparse(policy).split(".")[-2:])  # without the class's module
-
-
-def _tested_in(function: ast.FunctionDef) -> list[str]:
-    is_predicate = isinstance(function.returns, ast.Name) and function.returns.id == "bool"
-    conditions = [each for node in walk(function) for each in _conditions_of(node, is_predicate=is_predicate)]
-    return [each.attr for each in conditions if is_of_self(each)]
-
-
-def _conditions_of(node: ast.AST, *, is_predicate: bool) -> list[ast.expr]:
-    match node:
-        case ast.If(test=test) | ast.IfExp(test=test) | ast.While(test=test) | ast.Assert(test=test):
-            return [test]
-        case ast.UnaryOp(op=ast.Not(), operand=operand):
-            return [operand]
-        case ast.BoolOp(values=conditions) | ast.comprehension(ifs=conditions):
-            return conditions
-        case ast.Return(value=ast.expr() as value) if is_predicate:
-            return [value]
-    return []

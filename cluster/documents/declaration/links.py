@@ -21,6 +21,7 @@ from msgspec import UNSET
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import without_unknown
+from cluster.documents.declaration.mistakes import Mistake
 from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
@@ -221,13 +222,13 @@ def read_links(
     cls: type[Document],
     type_of: Callable[[Callable[..., Any]], StateType | None],
     refuse: Callable[[object, str, str, str], None],
-    warnings: list[tuple[str, str]],
+    mistakes: list[Mistake],
 ) -> tuple[Linked, ...]:
     """Read the links of a class and install their descriptors.
 
     type_of: returns the result type of a function.
     refuse: called for each error.
-    warnings: receives (name, message) for each link that may read the wrong space.
+    mistakes: receives each link that may read the wrong space.
     """
     found = []
     for owner, name, link in _links_of(cls):
@@ -242,8 +243,8 @@ def read_links(
             refuse(where, "link", f"{name}: {why}", "link to an @read.export of a document class: link(Profile.card, key=...)")
             continue
         if not space and (ignored := _ignored_space(link.export, cls, owner)):
-            reason = f"the link reads the document's own space, and not {ignored}, because it names a base of its class"
-            warnings.append((name, f"{reason}: derive both classes from a base without a space"))
+            reason = f"{name} reads the document's own space, and not {ignored}, because it names a base of its class"
+            mistakes.append(Mistake(where, "wrong-space", reason, "derive both classes from a base without a space"))
 
         kind = type_of(link.export)
         if kind is not None and holds_blobs(kind):

@@ -62,14 +62,6 @@ def unstorable_in(modules: BundleModules, analysis: Analysis, declaration: Decla
     return findings
 
 
-def uncalled_methods(analysis: Analysis, cls: type) -> Iterator[tuple[str, str]]:
-    """Yield a warning for each method that is tested without a call, as in `if not self.is_member`, which admits anyone."""
-    tested = [each for kind in cls.__mro__ for each in analysis.facts_of(kind).source.tested]
-    for method, attribute in dict.fromkeys(tested):
-        if inspect.isfunction(inspect.getattr_static(cls, attribute, None)):
-            yield method, f"`self.{attribute}` is a method, so it is always true; call it: `self.{attribute}(...)`"
-
-
 def _changed_constants(modules: BundleModules, analysis: Analysis) -> Iterator[Finding]:
     """Find classes whose methods set attributes although all documents share one of their instances."""
     changed = analysis.uses.changed if analysis.uses is not None else {}

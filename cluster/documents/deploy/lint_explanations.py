@@ -602,6 +602,80 @@ _CLASSES: Final = (
         '    def open(self, ctx: Command, title: str = "") -> None:\n        pass\n',
     ),
 )
+_OWNED: Final = (
+    "gate = anyone\n\nowner: str = field.public('ann@acme')\n\n"
+    "@read.policy\ndef is_owner(self, who: Principal) -> bool:\n    return who == self.owner\n\n"
+)
+_REVEAL: Final = _OWNED + "@on.message\ndef reveal(self, ctx: Command) -> str:\n    {}\n    return 'secret'"
+_REQUIRE_OWNER: Final = "if not self.is_owner(ctx.sender):\n        raise Refused('owners only')"
+_RESET: Final = _OWNED + "@on.http('/reset'{})\n@on.message(allow=is_owner)\ndef reset(self, ctx: Command) -> None:\n    pass"
+_HAND: Final = (
+    "gate = anyone\n\nhands: dict[Principal, str] = field.private()\n\n"
+    "@read.view\ndef hand(self, {0}: Principal) -> str:\n    return self.hands.get({0}, '')"
+)
+_AUTHORED: Final = (
+    "class Line(Record):\n    author: Principal\n\n    @read.{}\n    def is_author(self, who: Principal) -> bool:\n"
+    "        return who == self.author\n\n    text: str = {}\n\n\n"
+    + _class("gate = anyone\n\nlines: list[Line] = field.public()")
+)
+_MIXIN: Final = (
+    "class {0}:\n    @read.policy\n    def {1}(self, who: Principal) -> bool:\n        return who.agent == '{2}'\n\n"
+    "    {2}_notes: str = field.visible({1}, '')\n\n\n"
+)
+_MIXED: Final = "class Stage(Wiki, Payroll, Document):\n    gate = anyone\n"
+_INEFFECTIVE: Final = (
+    Explanation(
+        "constant-test",
+        "A test of a policy, method or generator that is not called or consumed, of a `Maybe[None]`, or of a constant, as in "
+        '`who == self.owner or "admin"` and `assert (a, "why")`',
+        "the call, `any(...)`, `.present`, or a comparison for each alternative. For an optional function, `is not None`",
+        "The test always has the same outcome, so `if not self.is_owner` would admit everyone.",
+        _class(_REVEAL.format(_REQUIRE_OWNER.replace("(ctx.sender)", ""))),
+        _class(_REVEAL.format(_REQUIRE_OWNER)),
+    ),
+    Explanation(
+        "discarded-check",
+        "A statement that only calls a policy, compares values, names a method, or creates a refusal or a generator",
+        "`if` and `raise`. To discard a result deliberately, `_ = ...`",
+        "The handler would continue regardless of the result.",
+        _class(_REVEAL.format("self.is_owner(ctx.sender)")),
+        _class(_REVEAL.format(_REQUIRE_OWNER)),
+    ),
+    Explanation(
+        "dropped-policy",
+        "A second decorator or an override that omits `allow=` or `to=`",
+        "the policy again, or `allow=anyone` or `to=anyone`. For a view, constructor or connection handler, a second function",
+        "A policy guards only its own decorator. Alarms, answers, links and upgrades need none, because the document itself "
+        "arranges them.",
+        _class(_RESET.format("")),
+        _class(_RESET.format(", allow=is_owner")),
+    ),
+    Explanation(
+        "viewer",
+        "A positional `Principal` parameter of a view that does not begin with `who: Principal`",
+        "`who` for the viewer, or a keyword-only parameter, as in `(self, *, author: Principal)`",
+        "The caller chooses every other argument, so any client could pass another user.",
+        _class(_HAND.format("me")),
+        _class(_HAND.format("who")),
+    ),
+    Explanation(
+        "misplaced",
+        "A handler, view or gate in a record, a handler, view or listing policy in an aggregate, or a `@read.policy` named "
+        "`listing`",
+        "the member in the document class, `field.visible` in a record, or `@read.listing`",
+        "Nothing would ever apply it.",
+        _AUTHORED.format("gate", "''"),
+        _AUTHORED.format("policy", "field.visible(is_author, '')"),
+    ),
+    Explanation(
+        "ambiguous-policy",
+        "Two unrelated bases that each define and use a policy of the same name",
+        "distinct names",
+        "One policy would override the other by accident.",
+        _MIXIN.format("Wiki", "may_read", "ann") + _MIXIN.format("Payroll", "may_read", "bob") + _MIXED,
+        _MIXIN.format("Wiki", "may_read", "ann") + _MIXIN.format("Payroll", "may_audit", "bob") + _MIXED,
+    ),
+)
 _STATE: Final = (
     Explanation(
         "stored-twice",
@@ -713,6 +787,16 @@ _STAFFED: Final = (
         "@read.view\ndef staffed(self{}) -> bool:\n    return self.is_agent({})"
     )
 )
+_BANS: Final = (
+    "gate = anyone\n\nbanned: list[Principal] = field.private()\n\n"
+    "@read.export\ndef bans(self) -> list[Principal]:\n    return self.banned"
+)
+_CLUB: Final = f"class Club(Document, space='clubs'):\n{indent(_BANS, ' ' * 4)}\n\n\n"
+_CLUB_LINK: Final = "    club = link(Club.bans, key=lambda self: 'main')\n"
+_LOBBY: Final = (
+    f"{_CLUB}class Stage(Document, on_missing='create'):\n{_CLUB_LINK}\n"
+    "    @read.gate\n    def enter(self, who: Principal) -> bool:\n{}        return who not in self.club.get([])\n"
+)
 _OTHERS: Final = (
     Explanation(
         "link",
@@ -728,6 +812,24 @@ _OTHERS: Final = (
             "Profile",
         )
         + _class("gate = anyone\n\nhost = link(Profile.known, key=lambda self: 'ann')"),
+        entry="document:Stage",
+    ),
+    Explanation(
+        "wrong-space",
+        "A link, `read.policy_of` or scope whose class suggests another space than the one that it would read",
+        "a `space=` on the class that it names, and none on a base that several spaces share",
+        "A base of a document's own class stands for its own space, and a class does not inherit the space of its base.",
+        f"{_CLUB}class Stage(Club):\n{_CLUB_LINK}",
+        _class(_BANS, "Base") + f"\n\nclass Club(Base, space='clubs'):\n    pass\n\n\nclass Stage(Base):\n{_CLUB_LINK}",
+        entry="document:Stage",
+    ),
+    Explanation(
+        "empty-link",
+        'A gate that reads a link without testing `.present`, in a class with `on_missing="create"`',
+        "explicit creation, or a test of `.present` that decides who may create the document",
+        "Links are empty while a first use creates the document, so the gate would ignore a list of members or of bans.",
+        _LOBBY.format(""),
+        _LOBBY.format("        if not self.club.present:\n            return who.agent == 'host'\n"),
         entry="document:Stage",
     ),
     Explanation(
@@ -814,6 +916,7 @@ GROUPS: Final = {
     "Unsupported Python": _PYTHON,
     "Modules and bundles": _MODULES,
     "Document classes": _CLASSES,
+    "Checks without effect": _INEFFECTIVE,
     "State": _STATE,
     "Other documents": _OTHERS,
     "New versions": _VERSIONS,

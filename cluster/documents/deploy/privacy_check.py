@@ -21,6 +21,7 @@ from typing import Any, Final, Generic
 from cluster.documents.api.document import Document, field
 from cluster.documents.api.policies import AllOf, resolve_policy
 from cluster.documents.declaration.class_reader import is_constant
+from cluster.documents.declaration.mistakes import Mistake, ambiguous_policy
 from cluster.documents.declaration.overrides import masked_field
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in
@@ -52,8 +53,8 @@ class PrivacyCheck:
 
         self.doubts: dict[Finding, None] = {}
         """The findings of heuristics."""
-        self.warnings: dict[tuple[str, str], None] = {}
-        """For `Declaration.warnings`."""
+        self.mistakes: list[Mistake] = []
+        """For `Declaration.mistakes`."""
         self._markers = {id(marker.options) for marker in census.markers}
         self._placed: set[int] = set()
         """The IDs of markers that are class attributes. Each either declares a field or already has a finding."""
@@ -139,7 +140,7 @@ class PrivacyCheck:
                 policy, problem = resolve_policy(record, visibility, self._semantics, owner)
                 policies.append(policy)
                 if problem is not None and not problem.refuses:
-                    self.warnings[problem.warning] = None
+                    self.mistakes.append(ambiguous_policy(problem))
                 if problem is not None and problem.refuses:
                     self._report(*problem.where, "policy", problem.reason, problem.replacement)
                 elif isinstance(policy, AllOf) and self._semantics < POLICY_RESOLUTION:

@@ -254,23 +254,6 @@ async def test_owners_check_their_code_without_seeing_that_of_other_spaces(node:
     assert "links and messages were not checked" in shown.out
 
 
-async def test_a_deployment_names_views_whose_caller_chooses_the_viewer(node: ScriptedNode, tmp_path: Path) -> None:
-    view = "    @read.view\n    def hand(self, me: Principal) -> str:\n        return str(me)\n"
-    head = "from cluster import Document, Principal, anyone, read\nclass Cards(Document):\n    gate = anyone\n"
-    (tmp_path / "cards.py").write_text(head + view)
-    warning = "cards.py:5: callers of the view `hand` can choose `me`"
-    node.answers["DeploySpace"] = [{"space": {"name": "cards", "code_hash": b"1"}, "changed": True}]
-    node.answers["ListSpaces"] = [PermissionDenied("owen@staff needs the role observer for ListSpaces")]
-    node.answers["GetSpace"] = [UnknownSpace("no such space")]
-    deployed = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py")
-    assert deployed.code == Exit.DONE
-    assert warning in deployed.out, deployed.out
-    checked = await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check", "--json")
-    assert checked.code == Exit.DONE, "it is no difference"
-    assert [(each["view"], each["parameter"]) for each in checked.json["viewers_chosen"]] == [("hand", "me")]
-    assert warning in (await typed(node, tmp_path, "space", "deploy", "cards", "cards.py", "--check")).out
-
-
 async def test_a_first_deployment_names_a_field_that_breaks_stubs(node: ScriptedNode, tmp_path: Path) -> None:
     head = "from moot import Document, anyone, field\nclass Page(Document):\n    gate = anyone\n"
     (tmp_path / "page.py").write_text(head + "    descriptor: str = field.public('')\n")

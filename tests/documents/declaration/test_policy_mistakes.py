@@ -5,11 +5,10 @@ Code that is already deployed still loads, and is reported.
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.deploy.new_code import deployable
 from cluster.documents.runtime import Code
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal
@@ -82,7 +81,7 @@ REPORTED = WITHHELD | {
         for kind in ("User", "Annotated[Principal, 'viewer']", "Principal | None", "str")
     },
 }
-WARNED = {
+UNDEPLOYABLE = {
     "namesake, field": (namesakes("", PAGE) + MIXED, "uses its own"),
     "namesake, handler": (namesakes("", TELL.format("@on.message(allow=may)")) + MIXED, "uses its own"),
     "namesake, view": (
@@ -92,14 +91,14 @@ WARNED = {
     "namesake, record": (namesakes("(Record)", PAGE) + "class Note(Wiki, Payroll):\n    pass\n" + HOLDS_NOTE, "uses its own"),
     "dropped allow": (
         BASE + TELL.format("@on.message(allow=Open.is_owner)") + CHILD + TELL.format("@on.message"),
-        "drops the policy is_owner",
+        "omits the policy is_owner",
     ),
     "dropped to": (
         BASE + CARD.format("@read.export(to=Open.is_owner)") + CHILD + CARD.format("@read.export"),
-        "drops the policy is_owner",
+        "omits the policy is_owner",
     ),
 }
-"""Classes that released versions ran as their authors may have meant them, so they must still deploy."""
+"""Classes that released versions ran as their authors may have meant them, so they must still load."""
 ACCEPTED = {
     "interface of a mixin": "class Owned:\n    owner: str\nclass Sub(Owned, Open):\n    pass\n",
     "allow=anyone": BASE + TELL.format("@on.message(allow=Open.is_owner)") + CHILD + TELL.format("@on.message(allow=anyone)"),
@@ -125,12 +124,12 @@ def test_a_mistake_is_refused_and_reported_in_deployed_code(case: str) -> None:
 
 
 @pytest.mark.parametrize("format", [3, FORMAT])
-@pytest.mark.parametrize("case", WARNED)
-def test_ambiguous_code_deploys_with_a_warning_and_exposes_nothing_more(case: str, format: int) -> None:
-    source, reason = WARNED[case]
+@pytest.mark.parametrize("case", UNDEPLOYABLE)
+def test_ambiguous_code_is_not_deployable_and_exposes_nothing_more_if_stored(case: str, format: int) -> None:
+    source, reason = UNDEPLOYABLE[case]
     subject = Subject(HEAD + source, format)
-    (warning,) = subject.program.warnings()
-    assert re.search(rf"document.py:\d+: .*{reason}", warning)
+    with pytest.raises(InvalidBundle, match=rf"document.py:\d+: .*{reason}"):
+        deployable(subject.program)
     assert "secret" not in str(subject.view("bob"))
     assert ("secret" in str(subject.view("ann"))) == case.startswith("namesake")
 
@@ -138,7 +137,9 @@ def test_ambiguous_code_deploys_with_a_warning_and_exposes_nothing_more(case: st
 @pytest.mark.parametrize("case", ACCEPTED)
 def test_code_that_only_resembles_a_mistake_is_accepted(case: str) -> None:
     assert Subject(HEAD + ACCEPTED[case], format=3).program.declaration.exposures == []
-    assert Subject(HEAD + ACCEPTED[case]).view("ann") is not None
+    subject = Subject(HEAD + ACCEPTED[case])
+    assert deployable(subject.program) is subject.program
+    assert subject.view("ann") is not None
 
 
 def test_a_marked_override_replaces_anyone_only_in_the_class_of_the_hook() -> None:

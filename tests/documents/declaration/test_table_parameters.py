@@ -66,7 +66,7 @@ IN_BOX = "Box.jobs is a Table[Job], which cannot be sent; make it a list[Job]"
 )
 def test_the_author_is_warned_and_the_rest_of_the_class_works(stage: Callable[..., Any], member: str, told: str) -> None:
     source = SOURCE.format(member + GO.format("", "return 0"))
-    (warning,) = loaded(source).warnings()
+    (warning,) = loaded(source).unsendable()
     assert told in warning
     if "construct" not in member:
         assert stage(source).answer("go") == 0
@@ -82,7 +82,7 @@ def test_the_author_is_warned_and_the_rest_of_the_class_works(stage: Callable[..
     ],
 )
 def test_valid_uses_cause_no_warning(stage: Callable[..., Any], member: str, given: dict[str, Any]) -> None:
-    assert loaded(SOURCE.format(member)).warnings() == []
+    assert loaded(SOURCE.format(member)).unsendable() == []
     assert stage(SOURCE.format(member)).answer("go", **given) == 0
 
 

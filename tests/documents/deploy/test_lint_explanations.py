@@ -84,7 +84,7 @@ def codes_in(source: Path) -> Iterator[str]:
     """Codes of the findings that a module makes. Of the arguments of a finding, the code is the first that is one word."""
     for node in ast.walk(ast.parse(source.read_text())):
         called = getattr(node, "func", None)
-        if getattr(called, "attr", getattr(called, "id", "")) in ("refuse", "_refuse", "Finding", "Change"):
+        if getattr(called, "attr", getattr(called, "id", "")) in ("refuse", "_refuse", "Finding", "Change", "Mistake"):
             texts = [each.value for each in node.args if isinstance(each, ast.Constant) and isinstance(each.value, str)]
             yield from [text for text in texts if re.fullmatch(r"[a-z]+(-[a-z]+)*", text)][:1]
 

@@ -46,7 +46,7 @@ def test_a_schema_is_read_without_leaving_a_module_registered(links):
 def test_a_body_with_a_table_is_reported():
     route = {"method": "POST", "path": "/rows", "body": "Table[Row]"}
     files = bundle(MANIFEST | {"records": {"Row": {"n": "int"}}, "routes": {"post": route}})
-    (warning,) = BundleLoader().load(files.encode()).warnings()
+    (warning,) = BundleLoader().load(files.encode()).unsendable()
     assert "body: " in warning
 
 
@@ -57,7 +57,7 @@ def test_a_chat_that_release_0_5_built_without_its_policy_cannot_be_deployed():
         "document.json": json.dumps(manifest).encode(),
         "document.json.map": b'{"sources": [], "mappings": ""}',
     }
-    guest = Mock(engine="")
+    guest = Mock(engine="quickjs")
     module, declaration = load_manifest(CompiledManifest(Bundle("document", tuple(files.items())), b"chat", guest), {})
     module.discard()
     assert ["chatHandlers has no mayChat" in each for each in declaration.exposures] == [True]

@@ -110,7 +110,6 @@ def deployed(tmp_path):
 def test_the_named_class_decides(deployed, allow, edits, space):
     declaration = deployed(desk(allow, edits))
     assert declaration.aggregates["Tickets"].indexes["queue"].scope == Scope(space, "is_owner")
-    assert not declaration.warnings
 
 
 def test_an_alias_does_not_ask_the_override_of_its_original(deployed):
@@ -138,16 +137,28 @@ def test_a_policy_of_a_mixin_stays_invalid_because_older_nodes_could_not_load_it
         deployed(desk("Club.is_open", before_the_index(f"{mixin}class Club(Open, Owned):\n    pass")))
 
 
-def test_a_default_space_gets_a_warning_if_a_base_declares_another(deployed):
-    declaration = deployed(desk("Team.is_owner", [*SPACELESS_TEAM, ("Owned(Document)", 'Owned(Document, space="teams")')]))
-    assert "asks the space team, and not that of Owned" in dict(declaration.warnings)["queue"]
+@pytest.mark.parametrize(
+    ("allow", "role"), [("Team.is_owner", ""), ("Ticket.is_owner", "    leads = read.policy_of(Team.is_owner, key='unit')\n")]
+)
+def test_a_default_space_is_rejected_if_a_base_declares_another(deployed, allow, role):
+    edits = [*SPACELESS_TEAM, ("Owned(Document)", 'Owned(Document, space="teams")')]
+    if role:
+        edits += [
+            ("    @on.message", f"{role}    unit: str = ''\n    @on.message"),
+            ("@read.policy\n", '@read.policy(shared_with="tickets")\n'),
+        ]
+    with pytest.raises(InvalidBundle, match=r"wrong-space: .*asks the space team, and not that of Owned"):
+        deployed(desk(allow, edits))
 
 
-@pytest.mark.parametrize(("named", "warns"), [("Team", True), ("Owned", False)])
-def test_a_link_through_a_base_with_another_space_gets_a_warning(deployed, named, warns):
-    linked = f'    parent = link({named}.row, key=lambda self: "acme")\n\n    @on.message'
-    declaration = deployed(desk("Ticket.is_owner", [*TICKET_IS_A_TEAM, ("    @on.message", linked)]))
-    assert ("parent" in dict(declaration.warnings)) == warns
+def test_a_link_through_a_base_with_another_space_is_rejected(deployed):
+    def linking(named):
+        linked = f'    parent = link({named}.row, key=lambda self: "acme")\n\n    @on.message'
+        return desk("Ticket.is_owner", [*TICKET_IS_A_TEAM, ("    @on.message", linked)])
+
+    with pytest.raises(InvalidBundle, match="wrong-space: parent reads the document's own space, and not teams"):
+        deployed(linking("Team"))
+    assert deployed(linking("Owned")).links
 
 
 @pytest.fixture

@@ -59,7 +59,7 @@ def test_a_patch_changes_the_state_and_views(auction: Auction) -> None:
 @pytest.mark.parametrize(("body", "warned"), [("Table[Bid]", 1), ("list[Bid]", 0)])
 def test_the_author_is_warned_of_a_body_with_a_table(body: str, warned: int) -> None:
     auction = Auction(routes={"put": {"path": "/", "method": "PUT", "body": body}})
-    assert ["body: " in each and "list[Bid]" in each for each in auction.program.warnings()] == [True] * warned
+    assert ["body: " in each and "list[Bid]" in each for each in auction.program.unsendable()] == [True] * warned
 
 
 def test_a_view_returns_a_table() -> None:

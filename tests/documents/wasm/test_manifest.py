@@ -182,4 +182,4 @@ def test_view_arguments_in_a_manifest_are_never_mistaken_for_the_viewer() -> Non
     view = {"args": {"author": "Principal"}, "result": "int", "reads": ["answer"]}
     program = BundleLoader().load(bundle(views={"lines_by": view}))
     assert program.declaration.views[0].parameters[0].name == "author"
-    assert chosen_viewers(program) == []
+    assert not list(chosen_viewers(program.declaration))

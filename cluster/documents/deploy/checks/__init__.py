@@ -19,6 +19,10 @@ used_names.py         attributes refusals and events to the document classes tha
 filled_fields.py      finds the fields that an upgrade may fill
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
-viewer_check.py       warns of view parameters that look like the viewer but are chosen by the caller
-wider_access.py       what a deployment exposes only because the deployed code has an earlier format
+inference.py          infers what an expression is, from annotations and definitions
+ineffective.py        rejects tests whose outcome is constant, and checks whose result is discarded
+dropped_policies.py   rejects a second decorator or an override that omits `allow=` or `to=`
+misplaced.py          rejects decorators and policies that nothing applies
+viewer_check.py       rejects view parameters that look like the viewer but are chosen by the caller
+wider_access.py       the effects of a deployment that need consent
 """

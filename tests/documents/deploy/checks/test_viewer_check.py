@@ -1,38 +1,48 @@
-"""Tests for the warning about views whose caller chooses a principal argument, and for how authors suppress it."""
-
-from __future__ import annotations
+"""Tests that a view cannot be deployed if its caller chooses an argument that looks like the viewer."""
 
 import pytest
 
-from cluster.documents.deploy.checks.viewer_check import SpoofableViewer, chosen_viewers
-from tests.documents.conftest import loaded
+from cluster.errors import InvalidBundle
+from tests.documents.conftest import deployed, loaded
 
 HEAD = "from cluster import Document, Principal, anyone, read\n\n\nclass Cards(Document):\n    gate = anyone\n\n"
 
 
-def found(signature: str) -> list[SpoofableViewer]:
-    view = f"    @read.view\n    def hand({signature}) -> int:\n        return 1\n"
-    return chosen_viewers(loaded(HEAD + view, name="cards"))
+def cards(signature, decorator="@read.view"):
+    return f"{HEAD}    {decorator}\n    def hand({signature}) -> int:\n        return 1\n"
 
 
 @pytest.mark.parametrize(
-    "signature", ["self, me: Principal", "self, me: Principal | None = None", "self, page: int, me: Principal"]
+    ("signature", "name"),
+    [
+        ("self, me: Principal", "me"),
+        ("self, me: Principal | None = None", "me"),
+        ("self, page: int, who: Principal", "who"),
+        ("self, page: int, who: str", "who"),
+    ],
 )
-def test_a_parameter_that_looks_like_the_viewer_is_reported_with_its_location(signature: str) -> None:
-    (one,) = found(signature)
-    assert (one.file, one.line, one.view, one.parameter) == ("cards.py", 8, "hand", "me")
-    assert "`who: Principal`" in str(one)
+def test_a_parameter_that_looks_like_the_viewer_is_rejected_only_in_new_code(signature, name):
+    with pytest.raises(InvalidBundle, match=rf"document.py:8: viewer: .* can choose `{name}`.*`\*, {name}`"):
+        deployed(cards(signature))
+    assert loaded(cards(signature), format=8).declaration.views
 
 
 @pytest.mark.parametrize(
     "signature",
     [
-        "self",
         "self, who: Principal",
         "self, who: Principal, other: Principal",  # its author knows who looks
         "self, *, author: Principal",
         "self, page: int",
     ],
 )
-def test_correct_or_intentional_parameters_are_not_reported(signature: str) -> None:
-    assert found(signature) == []
+def test_correct_or_intentional_parameters_are_accepted(signature):
+    assert deployed(cards(signature)).declaration.views
+
+
+@pytest.mark.parametrize("path", ["/hand", "/hand/{me}"])
+def test_a_request_cannot_supply_a_principal(path):
+    with pytest.raises(InvalidBundle, match="me is neither"):
+        deployed(cards("self, me: Principal", f"@read.http({path!r})"))
+    (route,) = deployed(cards("self, me: Principal | None = None", "@read.http('/hand')")).declaration.routes.all
+    assert not route.query
