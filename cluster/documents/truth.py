@@ -53,7 +53,7 @@ def tested(value: T) -> T:
         _refuse(_UNAWAITED)
     elif callable(value) and _is_always_true(value):
         _refuse(_UNCALLED)
-    elif hasattr(kind, "__next__") and _is_always_true(value):
+    elif hasattr(value, "__next__") and _is_always_true(value):
         _refuse(_UNCONSUMED)
     return value
 

@@ -94,7 +94,7 @@ EXPRESSIONS = {
     "{'a': 1}[1:]": "raises TypeError",
     "chr(2**31)": "raises ValueError",
     "statistics.stdev([1.0, float('nan')])": "raises ValueError",
-    "('\\u019b'.upper() == '\\u019b', '\\u4e24'.isnumeric(), 'a\\u30fb'.isidentifier())": "(True, True, True)",
+    "('\\u019b'.upper() == '\\u019b', '\\u4e24'.isnumeric(), 'a\\u30fb'.isidentifier())": "(True, False, False)",
     "dataclasses.field(doc='')": "raises TypeError",
     "'\\N{SHAKING FACE}'": "refused: syntax",
     "f'\\N{SHAKING FACE} {1}'": "refused: syntax",

@@ -51,7 +51,7 @@ REFUSED_WHEN_RUN = {
     "comb": "from math import comb\nreturn str(comb(10**9, 10**8))",
     "number by bytes": "return str(int.from_bytes(bytes(1000), 'big'))",
     "foreign digits": "return str(int('\\u0663'))",
-    "digits that only newer versions of Python know": "from decimal import Decimal\nreturn str(Decimal(chr(0xa621)))",
+    "digits that only newer versions of Python know": "from decimal import Decimal\nreturn str(Decimal(chr(0x11f51)))",
     "raise of something else": "raise 5",
 }
 TOP = """
