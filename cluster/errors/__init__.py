@@ -287,7 +287,11 @@ class FileGone(RejectedError):
 
 
 class DocumentDeleted(RejectedError):
-    """The document was deleted; creating it again starts a new epoch."""
+    """The document was deleted; creating it again starts a new epoch, unless its key is retired."""
+
+
+class KeyRetired(RejectedError):
+    """The key belonged to a deleted document that decided on access to others, so a client cannot create it again."""
 
 
 class DocumentExists(RejectedError):
@@ -791,6 +795,7 @@ __all__ = [
     "InvalidSplit",
     "InvitationInvalid",
     "IsolationUnsafe",
+    "KeyRetired",
     "KeyReused",
     "LeaderOutOfReach",
     "LearnerBehind",

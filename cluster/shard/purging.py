@@ -98,12 +98,16 @@ class Proposer:
         return self._purge_tombstones(self._replica.cache.records.list_erased, before_ms)
 
     def purge_ended(self, time_ms: float, kept_ms_min: float) -> Job:
-        """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed."""
+        """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed.
+
+        Those of retired keys stay, because a purged key counts as unused.
+        """
         cache = self._replica.cache
+        metadata = self._replica.services.metadata
         space = ""
         while self._leads and (space := cache.records.next_ended_space(cache.generation, space)):
-            before_ms = time_ms - max(kept_ms_min, self._replica.services.metadata.settings.kept_ms(space))
-            if before_ms > 0:
+            before_ms = time_ms - max(kept_ms_min, metadata.settings.kept_ms(space))
+            if before_ms > 0 and space not in metadata.retiring:
                 yield from self._purge_tombstones(partial(cache.records.list_ended, space), int(before_ms))
             yield 0.0
 

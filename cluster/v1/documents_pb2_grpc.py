@@ -148,6 +148,7 @@ class DocumentServiceServicer:
 
     def Delete(self, request, context):
         """Deletes a document. A document can be created again under the same key, and then starts in a higher epoch.
+        A space that decides on access to other documents retires the key instead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

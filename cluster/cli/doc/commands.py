@@ -369,7 +369,8 @@ def removing(target: DocumentId) -> Iterator[None]:
 def delete(cluster: Cluster, document: Address, who: AsPrincipal = "") -> None:
     """Delete a document.
 
-    The key can be reused. A new document with the same key starts in a later epoch.
+    The key can be reused, unless the space decides on access to other documents. A new document with the same key starts in a
+    later epoch.
 
     Exit codes: 0 deleted. 3 no node is reachable. 4 the document's code forbids it, or no such document. 5 outcome unknown:
     read the document.

@@ -49,6 +49,8 @@ class MetadataCache:
         """The commands that the last update isolated."""
         self.deleted: frozenset[str] = frozenset()
         """The deleted spaces. The object is replaced only when they change."""
+        self.retiring: frozenset[str] = frozenset()
+        """The spaces that retire the keys of deleted documents, because they decide for a space that may ask them."""
         self.hosts: dict[str, str] = {}
         """The space of each assigned host name."""
         self.on_deployed: Callable[[str], None] = lambda space: None
@@ -80,6 +82,7 @@ class MetadataCache:
             self._usage.forget_spaces(self.deleted)
         if metadata.hosts != self.current.hosts:
             self.hosts = dict(metadata.hosts)
+        self.retiring = frozenset(decider for space, decider in metadata.deciders if self.may_read_exports(decider, space))
 
         self.current = metadata
         self.unlisted.recovered_ms = metadata.recovered_ms

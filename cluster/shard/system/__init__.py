@@ -7,6 +7,7 @@ travels in the deploy command, or in chunks before it, and every replica that ap
 program.py         the document's code: its channels and their handlers
 spaces.py          deployments and rollbacks
 deletions.py       deletion of spaces
+deciders.py        the spaces that decide on access for others, and so retire their keys
 chunked_deploy.py  chunked deployment of bundles that are too large for one command
 nodes.py           cluster membership and placement settings
 access.py          keys, authorities, roles and invitations of a secure cluster

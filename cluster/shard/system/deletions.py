@@ -62,4 +62,5 @@ def decide(request: DeleteSpace, now: ClusterMetadata, by: str, now_ms: int) -> 
         hosts=tuple((host, space) for host, space in now.hosts if space != name),
         access=append_change(access, AccessChange(now_ms, by, f"deleted space {name}")) if access.secure else access,
         deleted_spaces=(*now.deleted_spaces, name),
+        deciders=tuple(pair for pair in now.deciders if name not in pair),
     )

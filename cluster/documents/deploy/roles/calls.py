@@ -14,6 +14,7 @@ from typing import Final
 
 from cluster.documents.api.document import marks_of
 from cluster.documents.api.roles import role_of
+from cluster.documents.declaration.deciders import policies_asked
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.reachability import Reachability
 from cluster.documents.deploy.checks.findings import Finding
@@ -51,12 +52,7 @@ def roles_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
 
 def _asked_policies(declaration: Declaration) -> Iterator[tuple[type, object]]:
     """Yield the policies that a class's roles and scopes name, and the gates that apply with them, each with its class."""
-    asked = [tuple(role.prefix.split(".")) for role in declaration.roles]
-    for aggregate in declaration.aggregates.values():
-        asked += [index.scope[:2] for index in aggregate.indexes.values() if index.scope]
-        asked += [measure.scope[:2] for measure in aggregate.scoped.values()]
-
-    for space, policy in asked:
+    for space, policy in policies_asked(declaration):
         classes = [declaration.cls]
         if space:
             classes = [each for each in declaration.documents if each._moot_space == space]

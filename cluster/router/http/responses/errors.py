@@ -39,6 +39,7 @@ STATUSES: Final[dict[type[errors.ClusterError], int]] = {
     errors.FileGone: 410,
     errors.DocumentDeleted: NOT_FOUND_STATUS,
     errors.DocumentExists: 409,
+    errors.KeyRetired: 409,
     errors.DocumentFrozen: 503,
     errors.DocumentSuspended: 503,
     errors.KeyReused: 422,

@@ -1,0 +1,203 @@
+"""Tests that a client cannot create a deleted document again if its space decides on access to other documents."""
+
+import pytest
+
+from cluster.documents.deploy import bundle
+from cluster.foundation.access import Role
+from cluster.foundation.session.operations import Kind
+from cluster.node.core.config import CoreConfig
+from cluster.shard.apply.forks import ForkOrder
+from cluster.shard.system import deciders
+from tests.documents.conftest import loaded
+from tests.node.core.alarm_cluster import authored
+from tests.node.core.roles.help_desk import code_of, reason_of
+from tests.node.core.tally import session_id
+from tests.stored_bundles import stored
+
+RETIRED = "KEY_RETIRED"
+KEPT_MS = 500
+TEAM = """
+from datetime import timedelta
+from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read
+
+class Team(Document, space="teams", on_missing="create", delete_after=timedelta(seconds=20)):
+    gate = anyone
+
+    @read.policy(shared_with="notes")
+    def is_member(self, who: Principal) -> bool:
+        return True
+
+    @read.export
+    def members(self) -> list[Principal]:
+        return []
+
+    @on.message
+    def leave(self, ctx: Command) -> None:
+        ctx.delete()
+
+    @on.delete
+    def may_delete(self, ctx: Command) -> bool:
+        return True
+
+class Row(Record):
+    team: str
+    size: int = 0
+
+class Note(Document, space="notes"):
+    team: str = field.public("acme")
+"""
+ROLE = """
+    gate = anyone
+    is_member = read.policy_of(Team.is_member, key="team")
+"""
+SCOPE = """
+    gate = anyone
+
+    @read.export
+    def row(self) -> Row:
+        return Row(self.team)
+
+class Rows(Aggregate, source=Note.row):
+    gate = anyone
+    found = measure.{}scope="team", allow=Team.is_member)
+"""
+LINK = """
+    members = link(Team.members, key=lambda self: self.team)
+    {}
+
+    @read.{}
+    def lists(self, who: Principal) -> bool:
+        return who in self.members.get([])
+"""
+USES = {
+    "role": (ROLE, {"teams"}),
+    "scoped index": (SCOPE.format('index("size", '), {"teams"}),
+    "scoped measure": (SCOPE.format("count("), {"teams"}),
+    "link in a gate": (LINK.format("", "gate"), {"teams"}),
+    "link in a policy": (LINK.format("gate = anyone", "policy"), {"teams"}),
+    "link in a view": (LINK.format("gate = anyone", "view"), set()),
+    "nothing": ("    gate = anyone\n", set()),
+}
+
+
+class Teams:
+    """A node with the team `acme`."""
+
+    def __init__(self, use=ROLE):
+        self.world, self.client = authored(
+            "teams", code_of("Team", TEAM + use), nodes=1, core=CoreConfig(tombstones_kept_ms=KEPT_MS, history_ms=KEPT_MS)
+        )
+        self.client.deploy("notes", code_of("Note", TEAM + use))
+        assert self.call(Kind.CREATE) == ""
+
+    def call(self, kind, channel="", payload=None, **more):
+        return reason_of(self.client.insist(kind, "acme", channel, payload, space="teams", **more))
+
+    def decide(self, channel, **request):
+        assert self.client.decide(channel, **request).failure is None
+
+    def await_purges(self):
+        self.world.run(30_000)
+
+
+ENDINGS = {
+    "client": lambda teams: teams.call(Kind.DELETE),
+    "handler": lambda teams: teams.call(Kind.SEND, "leave"),
+    "expiry": lambda teams: teams.world.run(25_000),
+}
+
+
+@pytest.mark.parametrize("use", USES)
+def test_a_space_decides_through_a_role_a_scope_or_a_link_that_a_policy_reads(use):
+    source, spaces = USES[use]
+    assert loaded(TEAM + source, entry="document:Note").deciding_spaces == spaces
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_the_key_stays_retired_after_purges_and_a_restart(ending):
+    teams = Teams()
+    ENDINGS[ending](teams)
+    assert teams.call(Kind.CREATE) == RETIRED
+
+    teams.await_purges()
+    teams.world.restart_all()
+    teams.world.run_until(teams.world.settled)
+    teams.client = teams.world.client()
+    assert [teams.call(Kind.READ), teams.call(Kind.CREATE)] == ["DOCUMENT_DELETED", RETIRED]
+
+
+def test_a_space_that_decides_for_nobody_purges_and_reuses_its_keys():
+    teams = Teams(USES["nothing"][0])
+    teams.call(Kind.DELETE)
+    assert teams.call(Kind.CREATE) == ""
+    teams.call(Kind.DELETE)
+    teams.await_purges()
+    assert teams.call(Kind.READ) == ""
+
+
+def test_a_creation_in_the_same_entry_as_the_deletion_is_rejected():
+    teams = Teams()
+    commands = ((Kind.CREATE, ""), (Kind.SEND, "leave"), (Kind.CREATE, ""))
+    operations = [teams.client.operation(kind, "acme", channel, space="teams") for kind, channel in commands]
+    teams.client.submit_all(*operations)
+    assert [reason_of(teams.client.reply_to(each.id)) for each in operations] == ["DOCUMENT_EXISTS", "", RETIRED]
+
+
+def test_the_retry_of_the_first_creation_gets_its_response():
+    teams = Teams()
+    once = {"space": "teams", "session": session_id(1, teams.world.wall_ms), "sequence": 1}
+    first = teams.client.insist(Kind.CREATE, "other", **once)
+    teams.client.result(Kind.DELETE, "other", space="teams")
+    again = teams.client.insist(Kind.CREATE, "other", **once)
+    assert (again.failure, again.epoch, again.index) == (None, first.epoch, first.index)
+
+
+def test_an_operator_can_bring_the_document_back():
+    teams = Teams()
+    live = teams.world.leader("acme", "teams").core.replicas[teams.world.shard_of("acme", "teams")].cache.get("teams", "acme")
+    order = ForkOrder("teams/acme", (1, 1), "", live.code_hash.hex(), live.instance.dump())
+    teams.call(Kind.DELETE)
+    assert [teams.call(Kind.FORK, payload=order), teams.call(Kind.READ)] == ["", ""]
+
+
+@pytest.mark.parametrize(("keeps_key", "later"), [(False, ""), (True, RETIRED)])
+def test_only_the_erasure_of_the_key_frees_it(keeps_key, later):
+    teams = Teams()
+    teams.call(Kind.DELETE)
+    assert teams.call(Kind.ERASE, payload={"reason": "on request", "history": keeps_key}) == ""
+    assert teams.call(Kind.CREATE) == RETIRED
+    teams.await_purges()
+    assert teams.call(Kind.CREATE) == later
+
+
+def test_keys_stay_retired_until_the_asking_space_is_deleted():
+    teams = Teams()
+    teams.call(Kind.DELETE)
+    teams.client.deploy("notes", code_of("Note", TEAM + USES["nothing"][0]))
+    assert teams.call(Kind.CREATE) == RETIRED
+    teams.decide("delete_space", space="notes")
+    teams.world.run(100)
+    assert teams.call(Kind.CREATE) == ""
+
+
+def test_another_owner_cannot_retire_the_keys_of_a_space():
+    teams = Teams()
+    teams.decide("access", do="add_authority", name="staff")
+    teams.decide("access", do="grant", principal="olga@staff", role=Role.OWNER, space="teams")
+    teams.world.run(100)
+    teams.call(Kind.DELETE)
+    assert teams.call(Kind.CREATE) == ""
+
+
+def test_the_deployment_of_an_earlier_format_has_nothing_that_the_previous_release_would_reject():
+    code = bundle.from_source(TEAM + ROLE, entry="document:Note")
+    program = loaded(TEAM + ROLE, entry="document:Note")
+    assert deciders.named_by(program, code.encode(), "notes") == ("teams",)
+    assert not deciders.named_by(program, stored(code, 8).encode(), "notes")
+
+
+def test_a_space_has_a_limited_number_of_deciders():
+    full = deciders.record((), "notes", map(str, range(deciders.DECIDERS_MAX)))
+    assert len(deciders.record(full, "pages", ["teams"])) == deciders.DECIDERS_MAX + 1
+    with pytest.raises(ValueError, match="at most"):
+        deciders.record(full, "notes", ["teams"])
