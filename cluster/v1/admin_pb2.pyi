@@ -3513,6 +3513,7 @@ class DeploySpaceRequest(_message.Message):
     HOSTS_FIELD_NUMBER: _builtins.int
     AS_STORED_FIELD_NUMBER: _builtins.int
     RESTAMP_FIELD_NUMBER: _builtins.int
+    DEPLOYED_WITH_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -3520,7 +3521,9 @@ class DeploySpaceRequest(_message.Message):
     check_only: _builtins.bool
     """If true, the call only validates the deployment and reports its effect."""
     force: _builtins.bool
-    """If true, the code is deployed even if it would reject messages that the previous version accepts."""
+    """If true, the code is deployed even if it would reject messages that the previous version accepts, show a field to more
+    viewers, stop sharing a policy, break a link between spaces, or give a name of the typed service to another member.
+    """
     drop_fields: _builtins.bool
     """Whether to allow code that removes fields in which documents hold data. If false, such a deployment is rejected."""
     as_stored: _builtins.bool
@@ -3549,6 +3552,10 @@ class DeploySpaceRequest(_message.Message):
         name. The names are validated first, and assigned once the code is deployed. They do not affect `changed`.
         """
 
+    @_builtins.property
+    def deployed_with(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The other spaces whose code the caller is about to replace. Links to and from their present code are not checked."""
+
     def __init__(
         self,
         *,
@@ -3563,10 +3570,11 @@ class DeploySpaceRequest(_message.Message):
         hosts: _abc.Iterable[_builtins.str] | None = ...,
         as_stored: _builtins.bool = ...,
         restamp: _builtins.bool = ...,
+        deployed_with: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3656,8 +3664,8 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Warnings about data that will be lost, fields that more viewers may see, policies that are not shared, and names in the view
-        that clients can read now but that the new code removes. Each warning includes the file, the line and a suggested fix.
+        """The effects that `force` and `drop_fields` accept, followed by warnings, such as for a name in the view that the new code
+        removes. With `check_only`, it has the data that would be lost even without `drop_fields`.
         """
 
     def __init__(

@@ -31,7 +31,7 @@ class Room(Document):
         return len(self.lines)
 
     @read.view
-    def by(self, author: Principal) -> int:
+    def by(self, *, author: Principal) -> int:
         return len(self.lines.where(author=author))
 
     @read.view

@@ -32,7 +32,7 @@ class Scales(Document, version=1):
 class Lettered(Scales, version=2):
     """The next version of the scales, which says it in words."""
 
-    @read.export
+    @read.export(to=anyone)
     def weight(self) -> str:  # type: ignore[override]
         return f"{self.grams} grams"
 

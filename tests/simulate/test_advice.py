@@ -122,5 +122,5 @@ def test_a_view_with_the_old_name_ends_the_warning_about_a_rename():
     old = loaded(note.format(1, "name: str = field.public('')"))
     renamed = note.format(2, "title: str = field.public('', was='name')")
     (warning,) = names_gone(old, loaded(renamed))
-    assert "keep a view named name" in warning
+    assert "keep a view named name" in warning.text
     assert names_gone(old, loaded(f"{renamed}    @read.view\n    def name(self) -> str:\n        return self.title\n")) == []

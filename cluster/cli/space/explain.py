@@ -56,7 +56,7 @@ def _print_one(found: Explanation, as_file: Callable[[str], str]) -> None:
     say(styled(found.code, "bold") + f"  {found.refused}")
     say(f"Write instead: {found.instead}.")
     say(found.why)
-    verdict = "accepted with a warning" if found.warns else "refused"
+    verdict = "refused without consent" if found.needs_consent else "refused"
     modules = {"deployed before": found.deployed, verdict: found.broken, "accepted": found.repaired}
     for title, module in modules.items():
         if module:

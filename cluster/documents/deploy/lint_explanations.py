@@ -2,7 +2,7 @@
 
     python -m cluster.documents.deploy.lint_explanations > docs/authoring/refusals.md
 
-Invariant: every finding code is explained here. Each `broken` example is rejected or warned of with that code, and each
+Invariant: every finding code is explained here. Each `broken` example is rejected with that code, and each
 `repaired` example is accepted. Tests load the examples and compare the generated page with the file.
 """
 
@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from textwrap import indent
 from typing import Final
 
+from cluster.documents.deploy.notices import Harmless
 from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Unattended
 
 _IMPORTED: Final = re.compile(
@@ -30,7 +31,7 @@ class Explanation:
     broken, repaired: example modules, without the import from moot. Empty if a Python module cannot violate the rule.
     entry: the document class, if the example has several.
     deployed: the previously deployed module, for rules about new versions.
-    warns: whether the rule only warns.
+    needs_consent: whether a confirmation or `--force` overrides the rule. The test kit does not apply such a rule.
     """
 
     code: str
@@ -41,7 +42,7 @@ class Explanation:
     repaired: str = ""
     entry: str = ""
     deployed: str = ""
-    warns: bool = False
+    needs_consent: bool = False
 
 
 def whole(module: str) -> str:
@@ -834,8 +835,8 @@ _OTHERS: Final = (
     ),
     Explanation(
         "policy-of",
-        "A `read.policy_of` whose policy is not shared or is itself another document's, or whose `key` is not a string field. "
-        "Only a warning: a policy that is shared only with other spaces, or that a new version stops sharing",
+        "A `read.policy_of` whose policy is not shared with the space or is itself another document's, or whose `key` is not a "
+        "string field. Without consent: a new version that stops sharing a policy",
         "`@read.policy(shared_with=...)` with the name of every space that uses the policy",
         "A verdict reveals who has a role, so a document gives it only to the spaces that its policy names. "
         "In any other space, the policy admits nobody.",
@@ -893,13 +894,25 @@ _VERSIONS: Final = (
     ),
     Explanation(
         "audience",
-        "Only a warning: a stored field that more viewers may see",
-        "a new field, if the stored values must stay hidden",
+        "Without consent: a stored field that more viewers may see",
+        "a new field, if the stored values must stay hidden, or `--force`",
         "Values that were stored under the old visibility would be shown under the new one.",
         _VERSION.format(2) + "    name: str = field.public('')\n",
         _VERSION.format(2) + "    name: str = field.private('')\n    shown_name: str = field.public('')\n",
         deployed=_VERSION.format(1) + "    name: str = field.private('')\n",
-        warns=True,
+        needs_consent=True,
+    ),
+    Explanation(
+        "broken-link",
+        "Without consent: code with which a link between two deployed spaces, or a `read.policy_of`, would get no value",
+        "the source first, and a changed export under a new name. `moot deploy` changes the spaces of a project together",
+        "The link would be empty, as if its document did not exist.",
+    ),
+    Explanation(
+        "grpc-name",
+        "Without consent: code in which a name of the typed gRPC service stands for another member",
+        "`grpc_names` that keep the old meaning, or `--force`",
+        "A client that uses the name would read or set the wrong member.",
     ),
     Explanation(
         "armed",
@@ -941,6 +954,18 @@ def page() -> str:
     for title, group in GROUPS.items():
         lines += ["", f"## {title}", "", "| Code | Rejected | Why | Write instead |", "|---|---|---|---|"]
         lines += [f"| `{each.code}` | {each.refused} | {each.why} | {each.instead} |" for each in group]
+
+    lines += [
+        "",
+        "## Warnings",
+        "",
+        "These are all the warnings of a deployment. None is about access, data loss or a wrong result. Such a finding rejects",
+        "the code or, where it may be intended, needs consent: a confirmation in a terminal, `--force` or `--drop-fields`.",
+        "",
+        "| Warning | Why it is harmless |",
+        "|---|---|",
+        *(f"| {each.subject} | {each.why} |" for each in Harmless),
+    ]
     return "\n".join(lines) + "\n"
 
 

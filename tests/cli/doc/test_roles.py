@@ -216,15 +216,14 @@ async def test_only_roles_that_were_read_are_suggested(tmp_path):
             assert "".join(name for name in ("is_member", "is_staff") if name in denied.err) == unknown
 
 
-async def test_a_policy_that_is_not_shared_is_warned_of(tmp_path):
+async def test_a_policy_that_is_no_longer_shared_is_reported(tmp_path):
     async def warnings(space, cls, source):
-        return "\n".join((await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source))).warnings)
+        answer = await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source), force=True)
+        return "\n".join(answer.warnings)
 
     withdrawn = "policy-of: is_agent is no longer shared with tickets"
     mistyped = TICKET.replace('shared_with="tickets"', 'shared_with="ticket"', 1)
     async with help_desk(tmp_path) as (node, _):
-        assert "policy-of: orgs.is_agent is shared only with ticket," in await warnings("tickets", "Ticket", mistyped)
-        assert await warnings("tickets", "Ticket", TICKET + "# again") == ""
         assert withdrawn in await warnings("orgs", "Organization", mistyped)
         assert withdrawn not in await warnings("orgs", "Organization", TICKET + "# again")
         (warning,) = (await node.json("space rollback orgs"))["warnings"]

@@ -14,11 +14,13 @@ from cluster.cli.space import deploy as space_deploy
 from cluster.cli.space.check import print_differences, say_doubts
 from cluster.cli.space.deploy import plan_of
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
+from cluster.documents.deploy.checks.wider_access import refusal
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
 from cluster.replay.shadow import ShadowResult
 from tests.cli.scripted import ScriptedNode, typed
+from tests.cli.stub_cluster import StubCluster
 from tests.cli.terminal import called
 
 
@@ -142,6 +144,27 @@ async def test_a_deployment_asks_before_it_drops_values(
     monkeypatch.setattr(space_deploy, "in_terminal", lambda: False)
     warned = await typed(node, tmp_path, *deploy)
     assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True), "scripts go on"
+
+
+@pytest.mark.parametrize("command", ["space deploy note note.py", "deploy note.py"])
+@pytest.mark.parametrize(
+    ("options", "terminal", "agrees"), [("", False, False), ("--json", True, False), ("", True, False), ("", True, True)]
+)
+def test_an_effect_needs_a_confirmation_or_force(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, options: str, terminal: bool, agrees: bool
+) -> None:
+    effect = "note.py:3: audience: the audience of pin grows"
+    done = {"space": {"name": "note", "code_hash": b"1"}, "changed": False}
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.answers["DeploySpace"] = lambda request: done if request.force else refusal([effect])
+    cluster.answers |= dict.fromkeys(("GetSpace", "GetSpaceSettings"), UnknownSpace("no such space"))
+    (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
+    monkeypatch.setattr(space_deploy, "in_terminal", lambda: terminal)
+    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: agrees or bool(options))
+
+    result = cluster.moot(f"{command} {options}")
+    assert (result.code, effect in result.out + result.err) == (Exit.DONE if agrees else Exit.REFUSED, True)
+    assert [each.force for each in cluster.asked("DeploySpace") if not each.check_only] == [True] * agrees
 
 
 async def test_a_rollback_keeps_fields_on_request(node: ScriptedNode, tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from textwrap import indent
 import pytest
 
 from cluster.documents.api.roles import ROLES_MAX
-from cluster.documents.deploy.version_check import policies_withdrawn, roles_unshared
+from cluster.documents.deploy.version_check import check_roles_shared, policies_withdrawn
 from cluster.documents.runtime import Code, Invocation
 from cluster.documents.verdicts import Caller
 from cluster.errors import InvalidBundle
@@ -123,16 +123,19 @@ def test_an_inherited_policy_belongs_to_the_class_through_which_it_is_named():
         tickets("a = read.policy_of(POLICY, key='org')\nb = read.policy_of(Team.is_agent, key='org')", source)
 
 
-def test_a_deployment_warns_of_a_role_that_is_not_shared_with_its_space():
+def test_a_deployment_rejects_a_role_that_is_not_shared_with_its_space():
     program = tickets(ROLE)
-    assert roles_unshared(program, "tickets") == roles_unshared(program, "orgs") == []
-    assert roles_unshared(program, "notes") == [
+    check_roles_shared(program, "tickets")
+    check_roles_shared(program, "orgs")
+    with pytest.raises(InvalidBundle) as raised:
+        check_roles_shared(program, "notes")
+    assert raised.value.message.splitlines() == [
         f"document.py:{FIRST_LINE}: policy-of: orgs.is_agent is shared only with tickets, so it admits nobody in notes; "
         'add "notes" to its shared_with'
     ]
 
 
-def test_a_deployment_warns_of_a_policy_that_is_no_longer_shared():
+def test_a_deployment_reports_a_policy_that_is_no_longer_shared():
     before, after = (loaded(each, entry="document:Org") for each in (SOURCE, SOURCE.replace('with="tickets"', 'with="notes"')))
     (warning,) = policies_withdrawn(before, after)
     assert "is_agent is no longer shared with tickets" in warning

@@ -22,11 +22,11 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WITHOUT_EXAMPLE = {"pin", "access", "manifest", "module"}
-"""Codes about earlier releases and WebAssembly. test_old_pins.py, test_wider_access.py and tests/documents/wasm cover them."""
+WITHOUT_EXAMPLE = {"pin", "access", "manifest", "module", "broken-link", "grpc-name"}
+"""Codes that test_old_pins.py, test_wider_access.py, test_consent.py and tests/documents/wasm cover."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
-LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.warns]
-WARNINGS = [each for each in EXPLANATIONS.values() if each.warns]
+LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.needs_consent]
+CONSENTED = [each for each in EXPLANATIONS.values() if each.needs_consent]
 
 
 @pytest.mark.parametrize("each", FIRST, ids=lambda each: each.code)
@@ -66,11 +66,11 @@ def test_only_the_repaired_code_can_follow_what_is_deployed(
     simulation.deploy(note("repaired", each.repaired))
 
 
-@pytest.mark.parametrize("each", WARNINGS, ids=lambda each: each.code)
-def test_only_the_broken_code_gets_the_warning(each: Explanation) -> None:
+@pytest.mark.parametrize("each", CONSENTED, ids=lambda each: each.code)
+def test_only_the_broken_code_needs_consent(each: Explanation) -> None:
     before = loaded(whole(each.deployed))
-    (warning,) = audiences_grown(before, loaded(whole(each.broken)))
-    assert f": {each.code}: " in warning
+    (effect,) = audiences_grown(before, loaded(whole(each.broken)))
+    assert f": {each.code}: " in effect
     assert audiences_grown(before, loaded(whole(each.repaired))) == []
 
 
@@ -93,6 +93,6 @@ def codes_in(source: Path) -> Iterator[str]:
 def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
-    used |= {code for rules in tables for code, _, _ in rules.values()} | {"access", "manifest", "pin", "version"}
+    used |= {code for rules in tables for code, _, _ in rules.values()} | {"access", "grpc-name", "manifest", "pin", "version"}
     assert used - BEFORE_ONLY == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE

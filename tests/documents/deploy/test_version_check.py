@@ -281,7 +281,7 @@ def test_removed_names_that_clients_read_are_reported() -> None:
     old = program("title: str = field.public('')\nown: int = field.private(0)\n@read.view\ndef sum(self) -> int: return 1")
     new = program("headline: str = field.public('', was='title')", 2)
     told = names_gone(old, new)
-    assert [line.partition("; ")[0].rpartition(" read ")[2] for line in told] == ["sum", "title"]
+    assert [line.text.partition("; ")[0].rpartition(" read ")[2] for line in told] == ["sum", "title"]
     assert names_gone(old, old) == []
 
 

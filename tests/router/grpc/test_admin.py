@@ -92,6 +92,7 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
                     "hosts": [],
                     "as_stored": False,
                     "restamp": False,
+                    "deployed_with": [],
                 },
             )
         ]

@@ -1,18 +1,20 @@
 """Checks links and roles against the exports and policies of other spaces, using the code of both.
 
-Spaces are deployed independently. If an export is removed or changes its type, links to it silently become empty, so `moot
-space deploy --check` reports them. It also reports a role whose policy is missing or not shared, which admits nobody.
+Spaces are deployed independently. If an export is removed or changes its type, links to it silently become empty. So does
+a role whose policy is missing or not shared. A deployment that causes this needs consent.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from cluster.documents.api.document import spaces_sharing
 from cluster.documents.api.roles import Role
 from cluster.documents.declaration.compatibility import texts_of_link, unreadable
 from cluster.documents.declaration.links import Linked
+from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 
@@ -59,6 +61,42 @@ def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink
             if why := _misfit(name, source, export, programs.get(source), link):
                 found.append(BrokenLink(name, link.name, f"{source}.{export}", why))
     return found
+
+
+def changes_exports(before: Program, after: Program) -> bool:
+    """Whether new code removes an export or changes its type."""
+    new = _export_schemas(after)
+    return any(new.get(name) != schema for name, schema in _export_schemas(before).items())
+
+
+def _export_schemas(program: Program) -> dict[str, object]:
+    if not isinstance(program, DocumentProgram):
+        return {}
+    schemas: dict[str, object] = {}
+    for export in program.declaration.exports:
+        definitions: dict[str, Any] = {}
+        schemas[export.name] = export.type.json_schema(definitions), definitions
+    return schemas
+
+
+def links_newly_broken(space: str, before: Program | None, after: Program, others: Mapping[str, Program]) -> list[str]:
+    """Describe the links that new code breaks between a space and others. It reveals no detail of the others' code."""
+    if not isinstance(after, DocumentProgram):
+        return []
+    earlier = {**others} if before is None else {**others, space: before}
+    known = {(each.space, each.link, each.export) for each in broken_links(space, earlier)}
+    findings = []
+    for each in broken_links(space, {**others, space: after}):
+        source, _, export = each.export.partition(".")
+        if (each.space, each.link, each.export) in known or source not in (space, *others):
+            continue
+        if each.space == space:
+            reason = f"{each.link} would get no value, because the code of {source} does not provide {export} in that form"
+            findings.append(Finding(*after.place_of(each.link), "broken-link", reason, f"deploy {source} first"))
+        else:
+            reason = f"the code of another space uses {export}, and would get no value"
+            findings.append(Finding(*after.place_of(export), "broken-link", reason, "keep it until that code has changed"))
+    return list(dict.fromkeys(map(str, findings)))
 
 
 def _misfit(linking: str, space: str, name: str, source: Program | None, link: Linked | Role) -> str:

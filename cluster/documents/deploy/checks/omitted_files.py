@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.bundle import Bundle, document_path
+from cluster.documents.deploy.notices import Harmless, Notice
 from cluster.documents.deploy.project import source_in_typescript
 from cluster.documents.http.hashed_names import VITE_MANIFEST
 from cluster.documents.http.static_files import STATIC, is_static
@@ -19,7 +20,7 @@ _COMPILED: Final = re.compile(r"\.tsx?\Z|\Atsconfig.*\.json\Z", re.IGNORECASE)
 """The sources of a TypeScript project's page. Its build replaces them with scripts."""
 
 
-def omission_warnings(path: Path, bundle: Bundle) -> list[str]:
+def omission_warnings(path: Path, bundle: Bundle) -> list[Notice]:
     """Return a warning for each static file or directory that is missing from the bundle that was made from `path`."""
     document = document_path(path)
     is_built = bool(bundle.manifest) and source_in_typescript(document.parent.parent) is not None
@@ -34,7 +35,7 @@ def omission_warnings(path: Path, bundle: Bundle) -> list[str]:
     folders = {parent for file in files for parent in file.parents}
 
     return [
-        f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)'
+        Notice(Harmless.OMITTED_FILE, f'{omitted} is not deployed (see "Static files" in docs/authoring/web.md)')
         for omitted in _find_omitted(folder, files, folders, is_built=is_built)
         if omitted.name != VITE_MANIFEST.parent.name  # it is an input of the deployment
     ]

@@ -1,7 +1,7 @@
-"""Finds what a deployment would newly expose only because it replaces code of an earlier format.
+"""The refusal of a deployment whose effects need consent, and the effects that arise from replacing code of an earlier format.
 
-The author did not write these changes, so the deployment needs their consent. Restamping does not give it: restamped code
-still has the files and spaces that the earlier rules selected.
+The author did not write the latter. Restamping does not consent to them: restamped code still has the files and spaces that the
+earlier rules selected.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from cluster.documents.stored_formats.stamp import Stamp
 from cluster.errors import InvalidBundle
 
 ACCESS: Final = "access"
-"""The code of these findings."""
-CONSENT: Final = "to accept this wider access, pass --force"
+"""The code of those effects, and of every refusal that consent overcomes."""
+CONSENT: Final = "to accept these effects, pass --force"
 
 _WHOLE_SITES: Final = 5
 """The first format whose marked bundles have all of `static/`, and whose other bundles have `static/.well-known`."""
@@ -33,17 +33,14 @@ BundleOf = Callable[[bytes], bytes | None]
 """Returns the bundle that has a code hash, or None if it is not available."""
 
 
-def check_access(space: str, before: Program, after: Program, stamp: Callable[[], Stamp], *, force: bool) -> list[str]:
-    """Return what a deployment newly exposes. Raises InvalidBundle with that list unless it is forced.
+def exposed_by_rules(space: str, before: Program, after: Program, stamp: Callable[[], Stamp]) -> list[str]:
+    """Return what a deployment newly exposes because the deployed code has an earlier format.
 
     stamp: returns the `authors_stamp` of the space.
     """
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return []
-    found = [*_wider_site(space, before, after, stamp), *wider_adoption(before, after)]
-    if found and not force:
-        raise refusal(found)
-    return found
+    return [*_wider_site(space, before, after, stamp), *wider_adoption(before, after)]
 
 
 def refusal(exposed: Sequence[str]) -> InvalidBundle:

@@ -4,6 +4,7 @@ deployments.py  deploys and rolls back the code of spaces
 commits.py      looks up deployed code, and commits deployments
 restamps.py     moves the code of a space to the current bundle format
 searches.py     searches documents for the handlers and fields that a deployment would remove
+links.py        finds the links between spaces that a deployment would break
 documents.py    reads the history of a document, and inspects, repairs, thaws, forks or erases it
 failures.py     lists, repeats and dismisses the failed commands that nobody retries
 held_alarms.py  releases the alarms and asks of a restored cluster

@@ -1,11 +1,12 @@
-"""The warnings about a deployment that breaks typed gRPC clients, although generic clients keep working."""
+"""What a deployment changes for typed gRPC clients, although generic clients keep working."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
+from cluster.documents.deploy.notices import Harmless, Notice
 from cluster.documents.runtime import Program
 from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.shapes import Composite, Shape
@@ -13,19 +14,54 @@ from cluster.router.grpc.typed.shapes import Composite, Shape
 _NEEDS_FILE: Final = "so typed gRPC clients need a new .proto file"
 
 
-def typed_client_warnings(before: Program, after: Program, space: str) -> list[str]:
-    """Return the warnings for new code. It never raises, because code without a typed service must still deploy."""
+class TypedChanges(NamedTuple):
+    """The differences between the typed services of two versions.
+
+    warnings: what stops working until clients have new stubs.
+    effects: the names that stand for something else, so that a client would use the wrong member. They need consent.
+    """
+
+    warnings: list[Notice]
+    effects: list[str]
+
+
+def typed_changes(before: Program, after: Program, space: str) -> TypedChanges:
+    """Compare new code with the deployed code. It never raises, because code without a typed service must still deploy."""
     try:
         old = Api(before.schema(), space)
     except Exception:
-        return []  # there are no typed clients to break
+        return TypedChanges([], [])  # there are no typed clients to break
     try:
         new = Api(after.schema(), space)
     except Exception as error:
-        return [f"grpc: the new code has no typed gRPC service: {error}"]
+        return TypedChanges([Notice(Harmless.STUB_NAME, f"grpc: the new code has no typed gRPC service: {error}")], [])
 
-    changes = [*_changed_methods(old, new), *_changed_refusals(old, new), *_changed_fields(old, new)]
-    return [f"grpc: {change}" for change in dict.fromkeys(changes)]
+    changes = dict.fromkeys([*_changed_methods(old, new), *_changed_refusals(old, new), *_changed_fields(old, new)])
+    warnings = [Notice(Harmless.OUTDATED_STUBS, f"grpc: {change}") for change in changes]
+    effects = [
+        f"{space}: grpc-name: {name} would mean {now} instead of {was}; give each its own name with grpc_names"
+        for name, was, now in dict.fromkeys(_meanings(old, new))
+        if was != now
+    ]
+    return TypedChanges(warnings, effects)
+
+
+def _meanings(old: Api, new: Api) -> Iterator[tuple[str, str, str]]:
+    """Yield each method, refusal and field of both services, with the author's name for it in the old and the new code."""
+    for method, rpc in old.methods.items():
+        if method in new.methods:
+            yield method, rpc.channel, new.methods[method].channel
+
+    refusals = {message.name: name for name, message in new.refusals.items()}
+    for name, message in old.refusals.items():
+        yield message.name, name, refusals.get(message.name, name)
+
+    for was, now in _paired_messages(old, new):
+        for field in was.fields:
+            origin = old.origins.get((was.name, field.name))
+            successor = new.origins.get((now.name, field.name))
+            if origin is not None and successor is not None:
+                yield f"{was.name}.{field.name}", origin.name, successor.name
 
 
 def _changed_methods(old: Api, new: Api) -> Iterator[str]:
@@ -46,6 +82,19 @@ def _changed_refusals(old: Api, new: Api) -> Iterator[str]:
 
 
 def _changed_fields(old: Api, new: Api) -> Iterator[str]:
+    for was, now in _paired_messages(old, new):
+        by_number = {each.number: each for each in now.fields}
+        names = {each.name for each in now.fields}
+        for field in was.fields:
+            subject = f"{was.name}.{field.name}"
+            same = by_number.get(field.number)
+            if same is None and field.name in names:
+                yield f"{subject} has changed, {_NEEDS_FILE}"
+            elif same is not None and same.name != field.name:
+                yield f"{subject} is now {same.name}: update typed gRPC clients, or set grpc_names"
+
+
+def _paired_messages(old: Api, new: Api) -> Iterator[tuple[Composite, Composite]]:
     """Messages are paired by where they are used, because the name of a record is not on the wire."""
     pairs = deque[tuple[Shape, Shape]]((each, new.refusals.get(name, each)) for name, each in old.refusals.items())
     for name, rpc in old.methods.items():
@@ -58,15 +107,7 @@ def _changed_fields(old: Api, new: Api) -> Iterator[str]:
         if (was, now) in seen or not isinstance(was, Composite) or not isinstance(now, Composite):
             continue
         seen.add((was, now))
+        yield was, now
 
         by_number = {each.number: each for each in now.fields}
-        names = {each.name for each in now.fields}
-        for field in was.fields:
-            subject = f"{was.name}.{field.name}"
-            if (same := by_number.get(field.number)) is not None:
-                pairs.append((field.shape, same.shape))
-                if same.name != field.name:
-                    reuse = f", and {field.name} means another member" if field.name in names else ""
-                    yield f"{subject} is now {same.name}{reuse}: update typed gRPC clients, or set grpc_names"
-            elif field.name in names:
-                yield f"{subject} has changed, {_NEEDS_FILE}"
+        pairs += ((field.shape, by_number[field.number].shape) for field in was.fields if field.number in by_number)

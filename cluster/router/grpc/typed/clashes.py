@@ -11,6 +11,7 @@ import unicodedata
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from cluster.documents.deploy.notices import Harmless, Notice
 from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.shapes import BYTES, Composite, Field
 
@@ -95,7 +96,7 @@ _ACCESSORS: Final[tuple[tuple[str, str, Callable[[Field], bool]], ...]] = (
 """The further names that a generator derives from a field, and the fields for which it does so."""
 
 
-def name_warnings(api: Api) -> list[str]:
+def name_warnings(api: Api) -> list[Notice]:
     """Return the warnings about the names of a space, each with its remedy."""
     found: dict[tuple[str, str], list[str]] = {}
     for name, language, problem in dict.fromkeys(clashes(api)):
@@ -111,7 +112,7 @@ def name_warnings(api: Api) -> list[str]:
     warnings += [f"grpc: grpc_names has `{name}`, which the typed service lacks" for name in api.chosen if name not in api.used]
     for language in package_clashes(api):
         warnings.append(f"grpc: the package {api.package} does not work in {language} stubs, unless you rename the space")
-    return warnings
+    return [Notice(Harmless.STUB_NAME, each) for each in warnings]
 
 
 def package_clashes(api: Api) -> list[str]:

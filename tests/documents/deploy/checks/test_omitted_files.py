@@ -29,7 +29,8 @@ def write(folder, names):
 
 def named(project, static):
     return {
-        warning.partition(" is not")[0].removeprefix(f"{static}/") for warning in omission_warnings(project, from_path(project))
+        warning.text.partition(" is not")[0].removeprefix(f"{static}/")
+        for warning in omission_warnings(project, from_path(project))
     }
 
 

@@ -173,10 +173,10 @@ async def test_exposures_are_listed_although_this_node_lacks_some_code():
     assert (await admin.call("ListSpaces", with_exposures=True))["exposures"] == []
 
 
-async def test_a_policy_that_is_not_shared_with_the_space_is_reported():
+async def test_a_policy_that_is_not_shared_with_the_space_is_rejected():
     code = help_desk.code_of("Ticket", help_desk.SOURCE.replace('shared_with="tickets"', 'shared_with="invoices"', 1))
-    (warning,) = (await Admin().call("DeploySpace", space="tickets", bundle=code, check_only=True))["warnings"]
-    assert "is shared only with invoices, so it admits nobody in tickets" in warning
+    with pytest.raises(InvalidBundle, match="is shared only with invoices, so it admits nobody in tickets"):
+        await Admin().call("DeploySpace", space="tickets", bundle=code, force=True)
 
 
 async def test_a_large_bundle_is_logged_in_chunks(monkeypatch):

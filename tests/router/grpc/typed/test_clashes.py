@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.documents.deploy.notices import texts_of
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.errors import InvalidBundle
 from cluster.router.grpc.typed.api import Api
@@ -37,7 +38,7 @@ def api_of(parameters, options=""):
 def test_a_chosen_name_ends_a_clash_and_keeps_the_numbers(parameters, expected):
     api = api_of(parameters)
     assert [(each.name, each.language) for each in clashes(api)] == expected
-    assert all(f"`{name}`" in "".join(name_warnings(api)) for name, _ in expected)
+    assert all(f"`{name}`" in "".join(texts_of(name_warnings(api))) for name, _ in expected)
 
     chosen = {name: f"chosen{at}" for at, (name, _) in enumerate(expected)}
     renamed = api_of(parameters, f"grpc_names={chosen}")
@@ -59,11 +60,13 @@ def test_records_and_refusals_clash_under_the_names_of_their_classes():
 
 def test_a_space_that_is_named_like_a_c_function_has_a_warning():
     api = Api(load(source("a: int")).schema(), "clock")
-    assert name_warnings(api) == ["grpc: the package clock.v1 does not work in C++ stubs, unless you rename the space"]
+    assert texts_of(name_warnings(api)) == [
+        "grpc: the package clock.v1 does not work in C++ stubs, unless you rename the space"
+    ]
 
 
 def test_an_entry_without_effect_has_a_warning():
-    (warning,) = name_warnings(api_of("price: int", "grpc_names={'prize': 'cost'}"))
+    (warning,) = texts_of(name_warnings(api_of("price: int", "grpc_names={'prize': 'cost'}")))
     assert "`prize`" in warning
 
 

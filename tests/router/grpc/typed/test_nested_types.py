@@ -15,7 +15,7 @@ from cluster.documents.runaways import unguarded
 from cluster.documents.state import schema_definitions
 from cluster.errors import InvalidBundle, InvalidRequest, TooLarge
 from cluster.router.grpc.typed.api import Api
-from cluster.router.grpc.typed.changes import typed_client_warnings
+from cluster.router.grpc.typed.changes import typed_changes
 from cluster.router.grpc.typed.files import proto_text
 from cluster.router.grpc.typed.translator import Translator
 from cluster.tools.stubs import python_stub, typescript_stub
@@ -124,7 +124,7 @@ def test_the_lower_limit_does_not_apply_before_format_8(load, monkeypatch):
 def test_records_do_not_multiply(load):
     before, after = (load(nested(FROZEN, 40) + comment) for comment in ("", "# other code\n"))
     check_successor([before], after, clients=before)
-    assert typed_client_warnings(before, after, "pages") == []
+    assert typed_changes(before, after, "pages") == ([], [])
     assert len(Api(after.schema(), "pages").messages) < 60
 
 

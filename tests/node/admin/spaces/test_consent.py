@@ -1,0 +1,94 @@
+"""Tests that a node refuses a deployment that widens access or causes wrong results, unless the request consents."""
+
+import pytest
+
+from cluster.documents.deploy import bundle
+from cluster.documents.deploy.checks.wider_access import CONSENT
+from cluster.errors import InvalidBundle
+from tests.node.admin.simulated_service import Admin
+
+SOURCE = """
+from moot import Document, Principal, Record, anyone, field, link, read
+
+class Card(Record):
+    name: str
+
+class Profile(Document, space="profiles", version=1):
+    gate = anyone
+    phone: str = field.private("")
+    цена: int = field.public(0)
+
+    @read.policy(shared_with="rooms")
+    def is_friend(self, who: Principal) -> bool:
+        return False
+
+    @read.export
+    def card(self) -> Card:
+        return Card("")
+
+class Room(Document, space="rooms"):
+    gate = anyone
+    host = link(Profile.card, key=lambda self: "ann")
+"""
+SPACES = {"Profile": "profiles", "Room": "rooms"}
+
+
+async def deploy(admin, cls, old="", new="", **fields):
+    assert old in SOURCE
+    source = SOURCE.replace(old, new).replace("version=1", "version=2" if old else "version=1")
+    code = bundle.from_source(source, entry=f"document:{cls}").encode()
+    return await admin.call("DeploySpace", space=SPACES[cls], bundle=code, **fields)
+
+
+@pytest.fixture
+async def admin():
+    made = Admin()
+    await deploy(made, "Room")  # before its source
+    await deploy(made, "Profile")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("cls", "old", "new", "effect"),
+    [
+        ("Profile", "field.private", "field.public", "audience: the audience of phone grows"),
+        ("Profile", '(shared_with="rooms")', "", "policy-of: is_friend is no longer shared with rooms"),
+        (
+            "Profile",
+            "    цена",
+            "    скидка: int = field.public(0)\n    цена",
+            "ProfilesView.x would mean скидка instead of цена",
+        ),
+        ("Profile", "card", "badge", "broken-link: the code of another space uses card"),
+        ("Profile", "name: str", "name: int", "broken-link: the code of another space uses card"),
+        ("Room", "card", "badge", "broken-link: host would get no value"),
+    ],
+)
+async def test_an_effect_is_refused_until_the_request_is_forced(admin, cls, old, new, effect):
+    deployed = admin.core.metadata.space(SPACES[cls])
+    for fields in ({"check_only": True}, {"drop_fields": True}):
+        with pytest.raises(InvalidBundle) as raised:
+            await deploy(admin, cls, old, new, **fields)
+        found, last = raised.value.message.splitlines()
+        assert (effect in found, last) == (True, CONSENT), found
+    assert admin.core.metadata.space(SPACES[cls]) == deployed
+
+    assert (await deploy(admin, cls, old, new, force=True))["changed"]
+
+
+async def test_a_compatible_export_and_spaces_that_change_together_need_no_consent(admin):
+    await deploy(admin, "Profile", "name: str", "name: str\n    age: int = 0", check_only=True)
+    for cls in SPACES:
+        assert (await deploy(admin, cls, "card", "badge", deployed_with=list(SPACES.values())))["changed"]
+
+
+async def test_a_link_that_is_already_broken_needs_no_further_consent(admin):
+    await deploy(admin, "Profile", "card", "badge", force=True)
+    assert (await deploy(admin, "Room", "class Room", "# edited\nclass Room"))["changed"]
+
+
+async def test_a_first_deployment_needs_consent_for_a_link_that_its_source_does_not_provide():
+    admin = Admin()
+    await deploy(admin, "Profile")
+    with pytest.raises(InvalidBundle, match=r"broken-link: host would get no value.*deploy profiles first"):
+        await deploy(admin, "Room", "card", "badge")
