@@ -3,7 +3,7 @@
 If the first use is a message, the leader places a creation before it in the same entry. A read or watch waits until a creation
 is applied and then runs normally, or receives the creation's failure. Only reads by the same principal share a creation,
 because the gate or the constructor may refuse one principal and accept the next. A message that is costly to decode
-waits in the same way, so that only an admitted sender causes that cost.
+waits in the same way. It is validated first, but only if a trial of the creation admits its sender.
 
 The creation is an ordinary logged CREATE by the requesting principal, on `MISSING_CHANNEL`. The constructor runs, and the
 document is created only if the gate then admits the principal. If two creations are proposed, the second finds that the

@@ -7,7 +7,7 @@ from cluster.documents.deploy import bundle
 from cluster.documents.fibers import FIBERS
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.proposals import admission, proposer, validations
+from cluster.shard.proposals import admission, batcher, proposer, validations
 from cluster.shard.proposals.batcher import ENTRY_MS, Batcher
 from tests.documents.pauses import pausing
 from tests.node.core.alarm_cluster import authored
@@ -21,7 +21,7 @@ from moot import Command, Document, Record, anyone, field, on
 class Row(Record):
     number: int
 
-class Sheet(Document):
+class Sheet(Document, on_missing="create"):
     gate = anyone
     sizes: list[int] = field.public()
 
@@ -126,6 +126,16 @@ def test_a_validation_ends_when_its_operation_leaves_the_queue(sheets, monkeypat
         monkeypatch.setattr(admission, "COMMANDS_MAX", 0)
     assert failure_of(sheets.client.reply_to(number)).applied == "no"
     assert not FIBERS.paused
+
+
+@pytest.mark.parametrize(("rows", "is_valid"), [(ROWS, True), ([*ROWS, {}], False)])
+def test_a_costly_message_is_validated_with_pauses_before_it_creates_its_document(sheets, monkeypatch, rows, is_valid):
+    monkeypatch.setattr(batcher, "is_costly", lambda *_: True)
+    number = sheets.load("new", rows)
+    assert (len(FIBERS.paused), sheets.sizes("b")) == (1, [])
+    sheets.holds = False
+    assert (sheets.client.reply_to(number).failure is None) is is_valid
+    assert (sheets.client.insist(Kind.CREATE, "new", space="sheets").failure is not None) is is_valid
 
 
 def test_only_so_many_validations_are_paused(sheets):

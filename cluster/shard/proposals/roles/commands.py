@@ -5,22 +5,19 @@ Invariant: only a leader writes verdicts, and apply uses only those in the entry
 
 from __future__ import annotations
 
-from functools import partial
 from itertools import islice
 
 from msgspec.structs import astuple
 
 from cluster.documents.api.roles import ROLES_MAX
-from cluster.documents.quarantine import QUARANTINE, ReadAborted
-from cluster.documents.runtime import CONNECT_CHANNEL, Invocation, Limits, Program
-from cluster.documents.seeds import SEED_BYTES
-from cluster.documents.verdicts import Caller, Probe, Verdicts, as_logged
-from cluster.errors import Unavailable
+from cluster.documents.runtime import CONNECT_CHANNEL, Limits, Program
+from cluster.documents.verdicts import Probe, Verdicts, as_logged
 from cluster.foundation.session.operations import Operation
-from cluster.ids import DocumentId, Principal
+from cluster.ids import Principal
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.roles.task import RoleTask
+from cluster.shard.proposals.trial import run_trial
 
 _FIELDS = len(LogCommand.__struct_fields__)
 
@@ -63,12 +60,6 @@ def try_creation(
     Raises like `RoleTask.verdict`.
     """
     who = Principal.parse(creation.principal)
-    document = DocumentId(creation.space, creation.key)
     sources = Probe(lambda source: as_logged(task.guess(creation.space, who, source), program.semantics))
-    invocation = Invocation(creation.channel, creation.payload, who, now_ms, bytes(SEED_BYTES), 1, 1, limits)
-    invocation.caller = Caller(who, sources)
-    try:
-        QUARANTINE.run((creation.code_hash.hex(), str(document), "constructor"), partial(program.new(document).run, invocation))
-    except ReadAborted as aborted:
-        raise Unavailable(f"the constructor exceeded the node's {aborted.limit} limit", retry_after_ms=1_000) from None
+    run_trial(creation, sources, program, now_ms, limits)
     return {source: task.verdict(operation, source) for source in islice(sources, ROLES_MAX)}

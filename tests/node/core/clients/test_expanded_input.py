@@ -212,6 +212,13 @@ def test_a_costly_message_creates_its_document_and_runs_once(sheets):
     assert view(client, "b")["calls"] == 1
 
 
+def test_an_invalid_costly_message_creates_no_document(sheets):
+    _, client = sheets
+    reply = client.insist(Kind.SEND, "b", "load", {"rows": [{}] * 11 + [{"text": 5}]}, **SHEETS)
+    assert failure_of(reply).reason == "INVALID_PAYLOAD"
+    assert client.insist(Kind.CREATE, "b", **SHEETS).failure is None
+
+
 def test_the_limit_admits_every_message_that_the_budget_and_its_allowance_can_decode():
     program, limits = loaded(SOURCE), Limits(steps_max=1_000)
     expanded_input.check_message(program, "widen", msgspec.json.encode({"rows": [{}] * 30}), limits)
