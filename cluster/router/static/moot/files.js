@@ -4,6 +4,8 @@
 const PART_BYTES = 256 * 1024;
 const WINDOW_PARTS_MAX = 24;
 const ATTEMPTS_MAX = 5; // each time the leader of the document died
+// The media types that a browser cannot run as a page. It guesses the type of any other file, and so might run it.
+const INERT = /^((image|audio|video|font)\/(?![^;]*xml)[\w.-]+|text\/(plain|csv|markdown)|application\/(json|pdf|zip))(;[^,]*)?$/;
 
 async function base64(part) {
   const bytes = new Uint8Array(await part.arrayBuffer());
@@ -92,9 +94,11 @@ export async function download(document, reference) {
   const read = async (blob) => (await document.client.submit(document, { read: { blob, arguments: document.arguments } })).value;
   const beganMs = performance.now();
   const { data, hash, size, media_type } = await read(reference.hash);
-  if (data !== undefined) return new Blob([bytesOf(data)], { type: media_type });
+  // An object URL has the origin of the page, and the uploader chose the type.
+  const type = INERT.test(media_type) ? media_type : "application/octet-stream";
+  if (data !== undefined) return new Blob([bytesOf(data)], { type });
   const parts = [];
   const prepare = (number) => () => read(`${hash}/${number + 1}`);
   await pipeline(Math.ceil(size / PART_BYTES), performance.now() - beganMs, prepare, (value) => parts.push(bytesOf(value.data)));
-  return new Blob(parts, { type: media_type });
+  return new Blob(parts, { type });
 }
