@@ -99,8 +99,8 @@ def stale_edit_tells_the_text(patch: Patch) -> None:
 
 @mutant("an outsider who answers an ask late gets a text from behind the gate", case="text/gate/plain/read/late edit/live")
 def late_answer_tells_the_text(patch: Patch) -> None:
-    def refused(program: Any, refusal: Exception, invocation: Any, trigger: Any) -> Any:
-        return original(program, refusal, invocation, None)
+    def refused(program: Any, refusal: Exception, invocation: Any, trigger: Any, passes: Any = None) -> Any:
+        return original(program, refusal, invocation, None, passes)
 
     original = patch.set(failures, "refused_outcome", refused)
     patch.set(AnswerRedactor, "withholds_text", lambda redactor, channel: redactor.hides_text)

@@ -72,9 +72,12 @@ async def attempt(functions: Sequence[Function[..., Any]], question: DispatchedA
     """Make one attempt at an ask, and then deliver the result, schedule a retry, or give up."""
     ask = question.ask
     is_undo = ask.id.startswith(UNDO_PREFIX)
-    found = choose_function(functions, question.request["request"] if is_undo else question.request)
+    request = question.request["request"] if is_undo else question.request
+    found = choose_function(functions, request)
     if found is None:
         names = ", ".join(f"{function.name} takes {function.takes.name}" for function in functions)
+        if withheld := next(filter(None, (function.takes.withheld(request) for function in functions)), ""):
+            names += f"\n{withheld} is not public: ask with disclose=True, or take a record without that field"
         backend.report(f"no worker function accepts the request from {ask.document}: {str(question.request)[:200]}\n{names}")
         backend.give_back(ask, UNKNOWN_AGAIN)
         return

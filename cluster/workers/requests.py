@@ -1,7 +1,7 @@
 """`RequestType`, which matches requests to worker functions. A request has no type name on the wire, only its fields.
 
-A record is sent with all its fields, so types are distinguished by their field names and field types. A request may omit a
-field that has a default, because the document may run older code than the worker.
+Types are distinguished by their field names and field types. A request may omit a public field that has a default, because the
+document may run older code than the worker. It may not omit another field, because the document may have withheld that.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import inspect
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from cluster.documents.state.record_redaction import withheld_field
 from cluster.documents.state.types import Schema, StateType
 from cluster.documents.state.values.annotations import state_type
 from cluster.errors import ClusterError
@@ -45,10 +46,16 @@ class RequestType:
         kinds = {each.get("type") for each in _alternatives(self._schema, self._definitions)}
         if isinstance(request, str) and not kinds & {"string", None}:  # `from_json` would accept a numeric string as an integer
             raise TypeError(f"expected {self.name}, got a string")
+        if withheld := self.withheld(request):  # its default would pass for the document's value
+            raise ValueError(f"the request lacks {withheld}")
         try:
             return self._type.from_json(request)
         except ClusterError as error:
             raise ValueError(error.message) from None
+
+    def withheld(self, request: Any) -> str:
+        """The name of a non-public field of this type that a request omits, or an empty string."""
+        return "" if self._type is None else withheld_field(self._type, request)
 
     def lacks(self, request: Any) -> int:
         """The number of this type's fields that a request omits."""

@@ -14,6 +14,7 @@ from cluster.documents.handlers.author_errors import budget_error, check_no_faul
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import StaleEdit
+from cluster.documents.state.origins import Passes
 from cluster.documents.stored_formats.rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
 from cluster.documents.verdicts import Abstention, NoVerdict
 
@@ -45,10 +46,14 @@ def exhausted_outcome(program: DocumentProgram, error: Exhausted, invocation: In
     )
 
 
-def refused_outcome(program: DocumentProgram, refusal: Exception, invocation: Invocation, trigger: Trigger | None) -> Outcome:
+def refused_outcome(
+    program: DocumentProgram, refusal: Exception, invocation: Invocation, trigger: Trigger | None, passes: Passes | None = None
+) -> Outcome:
     """Return the outcome for a declared refusal, whose arguments must be encodable as JSON.
 
     If no caller receives the refusal, it is reported to operators.
+
+    passes: see `refusal_body`.
     """
     if isinstance(refusal, StaleEdit) and METER.semantics >= REDACTED_OUTCOMES:
         ungated = trigger is not None and not trigger.gated
@@ -56,7 +61,7 @@ def refused_outcome(program: DocumentProgram, refusal: Exception, invocation: In
             refusal = StaleEdit("", refusal.index)  # first, so that the size of the hidden text cannot affect the outcome
 
     try:
-        answer = canonical_json.encode(refusal_body(refusal))
+        answer = canonical_json.encode(refusal_body(refusal, passes))
     except Exhausted as error:
         return exhausted_outcome(program, error, invocation)
     except (MemoryError, RecursionError, SystemError):

@@ -15,7 +15,7 @@ from typing import Any, Final
 from cluster.documents.canonical_json import encodable
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
-from cluster.documents.handlers.refusals import carried_by, constructor_of, quotes_hidden
+from cluster.documents.handlers.refusals import carried_by, constructor_of, quotes_hidden, screened_arguments
 from cluster.documents.meter import METER, Exhausted, Fault, with_allowance
 from cluster.documents.runtime import ASKS_MAX_BEFORE_3, READ_BYTES_MAX, Invocation, Settings
 from cluster.documents.sandbox.author_types import as_named
@@ -24,6 +24,7 @@ from cluster.documents.sandbox.formatting import text_of
 from cluster.documents.seeds import id_seed
 from cluster.documents.state import Refused
 from cluster.documents.state.errors import is_text_made
+from cluster.documents.state.origins import Passes
 from cluster.documents.state.quoting import is_quotable
 from cluster.documents.state.values.annotations import json_form
 from cluster.documents.stored_formats.rules import ASK_SIZE_LIMIT, LIBRARY_STEPS, REDACTED_OUTCOMES
@@ -48,24 +49,29 @@ _LACKED: Final = re.compile(r"^AttributeError: .* has no attribute '(\w+)'\Z")
 _RETURNED_BY: Final = "_moot_returned_by"
 
 
-def refusal_body(refusal: Exception) -> dict[str, Any]:
+def refusal_body(refusal: Exception, passes: Passes | None = None) -> dict[str, Any]:
     """Return the name, message, arguments and parameter names of a declared refusal, as clients receive them. Charges steps.
 
     Raises TypeError, ValueError or UnicodeEncodeError if the refusal carries a value that cannot be encoded as JSON.
+
+    passes: the caller's checks for the stored values among the arguments, or None to disclose them.
     """
     assert isinstance(refusal, Refused)
     name = type(refusal).__name__
     if METER.semantics >= LIBRARY_STEPS:
         with_allowance(charge_traversal, refusal._moot_given)
-        arguments = carried_by(refusal)
+        arguments = carried_by(refusal, passes)
         hides = is_text_made(refusal, METER.semantics) and (
-            arguments != carried_by(refusal, whole=True) or (METER.semantics >= REDACTED_OUTCOMES and quotes_hidden(refusal))
+            arguments != carried_by(refusal, whole=True)
+            or (METER.semantics >= REDACTED_OUTCOMES and quotes_hidden(refusal, is_screened=passes is not None))
         )
         constructor = constructor_of(type(refusal))
         names = {"names": [one.name for one in constructor.parameters]} if constructor and constructor.parameters else {}
         return {"name": name, "message": name if hides else text_of(refusal), "arguments": arguments} | names
     message = text_of(refusal) if refusal.args else (type(refusal).__doc__ or name).strip().partition("\n")[0]
-    return {"name": name, "message": message, "arguments": [json_form(argument) for argument in refusal.args]}
+    whole = [json_form(argument) for argument in refusal.args]
+    arguments = screened_arguments(refusal.args, whole, passes)
+    return {"name": name, "message": message if arguments == whole else name, "arguments": arguments}
 
 
 def check_no_fault() -> None:

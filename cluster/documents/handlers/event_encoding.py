@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
-from weakref import WeakKeyDictionary
-
 from cluster.documents import canonical_json
 from cluster.documents.state import Event
-from cluster.documents.state.record_redaction import Redactor, deny_all, redactor_of
-from cluster.documents.state.values.record import RecordType, record_type_of
+from cluster.documents.state.record_redaction import deny_all, redactor_of_record
+from cluster.documents.state.values.record import record_type_of
 from cluster.foundation.payloads import Redacted
-
-_REDACTORS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDictionary()
 
 
 def encode_event(event: Event) -> tuple[Redacted, int]:
@@ -21,8 +16,6 @@ def encode_event(event: Event) -> tuple[Redacted, int]:
     releases.
     """
     kind = record_type_of(type(event))
-    if kind not in _REDACTORS:
-        _REDACTORS[kind] = redactor_of(kind, viewing=True)
-    redactor = _REDACTORS[kind]
+    redactor = redactor_of_record(event)
     whole = canonical_json.encode(kind.to_json(event))
     return Redacted(whole if redactor is None else canonical_json.encode(redactor.redact(event, deny_all))), len(whole)

@@ -6,8 +6,9 @@
     ctx.emit(Rolled(ctx.random.integer(1, 6)), to=self.may_hear)
 
 An event is published only if its command succeeds. It is encoded as JSON immediately, so later changes to the object have no
-effect. The gate and the policy `to` must admit a viewer both right after the command and at delivery. The policy receives a
-copy of the event object, because the JSON omits some data, such as the bytes of a Blob.
+effect. The gate, the policy `to` and the policies of the stored values in the event must admit a viewer both right after the
+command and at delivery. `to` must also admit the viewer in the state at the `emit`, which is rebuilt only if the command then
+wrote what the policy reads. `to` receives a copy of the event object, because the JSON omits some data, such as a Blob's bytes.
 
 Invariant: events do not affect the state, the result or the digest chain, so replicas without viewers can ignore them. The
 shard's feed delivers events to viewers.
@@ -16,7 +17,7 @@ shard's feed delivers events to viewers.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -27,7 +28,10 @@ from cluster.documents.handlers.event_encoding import encode_event
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
-from cluster.documents.state import Event, Record
+from cluster.documents.state import Changes, Event, FieldSpec, Record
+from cluster.documents.state.earlier_values import EarlierState
+from cluster.documents.state.guarded_values import find_guarded
+from cluster.documents.state.origins import Check
 from cluster.documents.stored_formats.rules import EVENT_POLICIES
 from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal
@@ -41,6 +45,14 @@ EVENTS_BYTES_MAX: Final = 16 * 1024
 """The maximum total size of one command's events, as JSON."""
 EMIT_STEPS: Final = 8
 
+_ADMITTED_LATE: Final = (
+    "its policy admits a viewer only because of a write after the emit: emit after that write to reach this viewer, "
+    "or store the recipient in the event and use a policy that takes (self, event, who)"
+)
+_HOLDS_HIDDEN: Final = (
+    "it holds stored data that a policy hides from a viewer: exclude such viewers with to=, or write disclose=True"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class _Emitted:
@@ -49,6 +61,8 @@ class _Emitted:
     size: the size of the body, including hidden fields.
     shown: a copy of the event as emitted, if the policy that selects its viewers takes the event as an argument.
     is_bound: whether the policy was passed as a bound method, so that Python has already resolved overrides.
+    writes_before: the number of writes that the command had made.
+    checks: those of the stored values in the event.
     """
 
     name: str
@@ -57,9 +71,11 @@ class _Emitted:
     policy: Callable[..., bool] | None
     shown: Record | None
     is_bound: bool
+    writes_before: int
+    checks: tuple[Check, ...]
 
 
-def emit(event: Event, to: Callable[..., bool] | None) -> None:
+def emit(event: Event, to: Callable[..., bool] | None, writes_before: int, *, discloses: bool) -> None:
     """Add an event to the running command. Raises TypeError. Exhausts the budget `events` when there are too many."""
     charge(EMIT_STEPS)
     if not isinstance(event, Event) or type(event) is Event:
@@ -92,55 +108,99 @@ def emit(event: Event, to: Callable[..., bool] | None) -> None:
     if policy is not None and policy is not NOBODY and takes_subject(policy):
         with uncounted():  # already charged with the body
             shown = event._clone()
-    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound)]
+    guarded = None if discloses else find_guarded(event)
+    checks = () if guarded is None else tuple(dict.fromkeys(guarded.all_checks()))
+    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound, writes_before, checks)]
 
 
-def take(evaluator: Evaluator) -> list[Emission]:
+def take(evaluator: Evaluator, specs: Mapping[str, FieldSpec], changes: Changes | None) -> list[Emission]:
     """Remove and return the events of a command that has just succeeded, each with its access check."""
     emitted = METER.emitted
     METER.emitted = []
+    writes = [] if changes is None else changes.operations
     emissions = []
     for one in emitted:
-        policy = one.policy if one.policy is None or one.is_bound else evaluator.resolve(one.policy)
-        admits = _question(policy, one.shown, evaluator)
-        audience = None if admits is None and evaluator.gate is anyone else _Audience(evaluator, policy, admits)
+        to = None
+        earlier = None
+        if one.policy is not None:
+            policy = one.policy if one.is_bound else evaluator.resolve(one.policy)
+            to = Check(policy, "events", one.shown)
+            if one.writes_before < len(writes):
+                earlier = EarlierState(specs, writes[one.writes_before :])
+
+        if to is None and not one.checks and evaluator.gate is anyone:
+            emissions.append(Emission(one.name, one.body, None))
+            continue
+        audience = _Audience(evaluator, one.name, to, earlier, one.checks)
+        admits = None if to is None and not one.checks else audience.admits
         emissions.append(Emission(one.name, one.body, admits, audience))
     return emissions
 
 
 class _Audience:
-    """The access check for one event's viewers, which combines the gate and the event's policy.
+    """The access check for one event's viewers, which combines the gate, `to` and the policies of its stored values.
 
     Implements `runtime.Audience`.
+
+    earlier: the state at the `emit`, if the command wrote after it.
     """
 
-    __slots__ = ("_admits", "_evaluator", "_policy", "_revision")
+    __slots__ = ("_admitted_earlier", "_checks", "_earlier", "_evaluator", "_name", "_revision", "_to")
 
     def __init__(
-        self, evaluator: Evaluator, policy: Callable[..., bool] | None, admits: Callable[[Principal], bool] | None
+        self, evaluator: Evaluator, name: str, to: Check | None, earlier: EarlierState | None, checks: tuple[Check, ...]
     ) -> None:
         self._evaluator = evaluator
-        self._policy = policy
-        self._admits = admits
+        self._name = name
+        self._to = to
+        self._earlier = earlier
+        self._checks = checks
         self._revision = evaluator.mark()
+        self._admitted_earlier: dict[Principal, bool] = {}
 
     def ask(self, who: Principal) -> tuple[bool, int]:
         evaluator = self._evaluator
-        steps = self._evaluator.steps
-        admitted = evaluator.allows(evaluator.gate, who) and (self._admits is None or self._admits(who))
+        steps = evaluator.steps
+        admitted = evaluator.allows(evaluator.gate, who) and self.admits(who)
         return admitted, evaluator.steps - steps
 
     def is_current(self) -> bool:
         evaluator = self._evaluator
         written = evaluator.written_since(self._revision)
-        return not (evaluator.may_differ(evaluator.gate, written) or evaluator.may_differ(self._policy, written))
+        if written and any(check.subject is not None for check in self._checks):  # the row itself may have changed
+            return False
+        policies = [evaluator.gate, self._to and self._to.policy, *(check.policy for check in self._checks)]
+        return not any(evaluator.may_differ(policy, written) for policy in policies)
 
+    def admits(self, who: Principal) -> bool:
+        """Whether a viewer that passes the gate receives the event."""
+        evaluator = self._evaluator
+        if self._to is not None and not evaluator.admits_event(self._to, who):
+            return False
 
-def _question(
-    policy: Callable[..., bool] | None, event: Record | None, evaluator: Evaluator
-) -> Callable[[Principal], bool] | None:
-    if policy is None:
-        return None
-    if event is None:
-        return lambda who: evaluator.allows(policy, who)
-    return lambda who: evaluator.admits_event(policy, event, who)
+        if self._to is not None and self._earlier is not None:
+            if who not in self._admitted_earlier:
+                self._admitted_earlier[who] = self._was_admitted(self._to, self._earlier, who)
+            if not self._admitted_earlier[who]:
+                return False
+
+        if all(evaluator.admits_event(check, who) for check in self._checks):
+            return True
+        evaluator.report_withheld(self._name, _HOLDS_HIDDEN)
+        return False
+
+    def _was_admitted(self, to: Check, earlier: EarlierState, who: Principal) -> bool:
+        """Whether `to`, which admits a viewer in the current state, is known to have done so at the `emit`."""
+        evaluator = self._evaluator
+        if not evaluator.may_differ(to.policy, earlier.fields):
+            return True
+        written = evaluator.written_since(self._revision)
+        if not written.isdisjoint(earlier.fields):
+            return False
+
+        admitted, reads = evaluator.passed_earlier(to, who, earlier)
+        if not written.isdisjoint(reads):
+            return False
+        if not admitted:
+            evaluator.report_withheld(self._name, _ADMITTED_LATE)
+        return admitted

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass
 from typing import Any, Final, get_type_hints
 
@@ -21,6 +21,8 @@ from cluster.documents.meter import with_allowance
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, StateType, state_type
+from cluster.documents.state.guarded_values import find_guarded
+from cluster.documents.state.origins import Passes
 from cluster.documents.state.record_redaction import public_part
 from cluster.documents.state.values.annotations import json_form
 from cluster.documents.state.values.frozen import is_written
@@ -103,18 +105,34 @@ def _type_of(annotation: Any, owner: type) -> StateType | None:
         return None
 
 
-def carried_by(refusal: Refused, *, whole: bool = False) -> list[object]:
+def carried_by(refusal: Refused, passes: Passes | None = None, *, whole: bool = False) -> list[object]:
     """Return a refusal's arguments in JSON form. Raises TypeError or ValueError for a value that has none.
 
+    passes: see `screened_arguments`.
     whole: include non-public record fields.
     """
-    return [_to_json(name, value, kind, whole) for name, value, kind in _given_to(refusal)]
+    given = list(_given_to(refusal))
+    forms = [_to_json(name, value, kind, whole) for name, value, kind in given]
+    return screened_arguments((value for _, value, _ in given), forms, passes)
 
 
-def quotes_hidden(refusal: Refused) -> bool:
-    """Whether a refusal's generated message may quote hidden fields of a value that is not among its arguments.
+def screened_arguments(values: Iterable[object], forms: list[object], passes: Passes | None) -> list[object]:
+    """Remove the hidden stored values from the JSON forms of arguments. A hidden argument is null: a refusal stays a refusal.
+
+    passes: the caller's checks, or None to disclose everything.
+    """
+    if passes is None:
+        return forms
+    found = zip(map(find_guarded, values), forms, strict=True)
+    return [form if guarded is None else guarded.screen_or_null(form, passes) for guarded, form in found]
+
+
+def quotes_hidden(refusal: Refused, *, is_screened: bool) -> bool:
+    """Whether a refusal's generated message may quote hidden data in a value that is not among its arguments.
 
     An example is a dataclass field with `init=False`. Charges steps for the search.
+
+    is_screened: whether guarded values count, in addition to non-public record fields.
     """
     fields: tuple[dataclasses.Field[Any], ...] = dataclasses.fields(refusal) if dataclasses.is_dataclass(refusal) else ()
     carried = {id(value) for _, value, _ in _given_to(refusal)}
@@ -123,6 +141,8 @@ def quotes_hidden(refusal: Refused) -> bool:
     if not others:
         return False
     with_allowance(charge_traversal, others)
+    if is_screened and find_guarded(others) is not None:
+        return True
     try:
         return _form_of(others, whole=False) != _form_of(others, whole=True)
     except (TypeError, ValueError):

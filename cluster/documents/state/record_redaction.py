@@ -20,13 +20,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, Final, Protocol
+from weakref import WeakKeyDictionary
 
 from cluster.documents.state.types import KeyType, MembersType, NoneType, OptionalType, StateType, expected
 from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.lists import ListType
-from cluster.documents.state.values.record import Record, RecordType
+from cluster.documents.state.values.record import Record, RecordType, record_type_of
 from cluster.documents.state.values.scalars import ScalarType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import TableType
@@ -63,6 +64,17 @@ def redactor_of(kind: StateType, *, viewing: bool = False) -> Redactor | None:
     Raises TypeError for an unknown type, so that a new container type cannot leak hidden fields by default.
     """
     return _redactor(kind, {}, viewing)
+
+
+_OF_RECORDS: Final[WeakKeyDictionary[RecordType, Redactor | None]] = WeakKeyDictionary()
+
+
+def redactor_of_record(record: Record) -> Redactor | None:
+    """Return the cached redactor for a record whose type no signature declares."""
+    kind = record_type_of(type(record))
+    if kind not in _OF_RECORDS:
+        _OF_RECORDS[kind] = redactor_of(kind, viewing=True)
+    return _OF_RECORDS[kind]
 
 
 def public_form(kind: StateType) -> Callable[[Any], Any]:
@@ -106,6 +118,22 @@ def public_part(kind: StateType, value: Any, *, viewing: bool = False) -> Any:
     elif not isinstance(kind, _COMPOSED):
         return value
     raise expected(kind.name, value)
+
+
+def withheld_field(kind: StateType, value: Any) -> str:
+    """Return the name of a non-public field that a value in JSON form lacks, such as "Order.card", or an empty string."""
+    kind = kind.without_none
+    parts: list[tuple[StateType, Any]] = []
+    if isinstance(kind, RecordType) and isinstance(value, dict):
+        for name in kind.fields:
+            if name not in value and not is_public(kind, name):
+                return f"{kind.name}.{name}"
+        parts = [(kind.fields[name], value.get(name)) for name in kind.parts]
+    elif isinstance(kind, ListType) and isinstance(value, list):
+        parts = [(kind.item, each) for each in value]
+    elif isinstance(kind, DictType) and isinstance(value, dict):
+        parts = [(kind.value, each) for each in value.values()]
+    return next(filter(None, (withheld_field(*part) for part in parts)), "")
 
 
 def is_public(kind: StateType, name: str, *, viewing: bool = False) -> bool:

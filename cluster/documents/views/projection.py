@@ -47,7 +47,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
         else:
             public.append(name)
 
-    sources += [ViewSource(view, redactor_of(view.type, viewing=True)) for view in declaration.views]
+    sources += [ViewSource(view, redactor_of(view.type, viewing=True), declaration.guards) for view in declaration.views]
     return tuple(public), tuple(sources)
 
 

@@ -12,6 +12,7 @@ import pytest
 from cluster.documents.meter import METER
 from cluster.documents.quarantine import ReadAborted
 from cluster.documents.state.footprint import overhead
+from cluster.documents.state.origins import Check
 from cluster.documents.views import evaluator as evaluation
 from cluster.documents.views import visible_rows
 from cluster.documents.views.evaluator import FAILURES_MAX, POLICY_RESULT_BYTES, Evaluator
@@ -115,10 +116,10 @@ def test_an_aborted_preparation_fails_one_view_of_the_same_state(document: Stage
 
 def test_an_event_is_hidden_if_its_policy_fails_or_is_aborted(evaluator: Evaluator, reads: Reads) -> None:
     event = evaluator.rows("rows")["a"]
-    assert evaluator.admits_event(lambda *_: True, event, ALICE)
-    assert not evaluator.admits_event(lambda *_: 1 // 0, event, ALICE)
+    assert evaluator.admits_event(Check(lambda *_: True, "events", event), ALICE)
+    assert not evaluator.admits_event(Check(lambda *_: 1 // 0, "events", event), ALICE)
     reads.abort = True
-    assert not evaluator.admits_event(lambda *_: True, event, ALICE)
+    assert not evaluator.admits_event(Check(lambda *_: True, "events", event), ALICE)
     assert len(evaluator.take_failures()) == 2
 
 

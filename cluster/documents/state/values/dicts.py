@@ -148,6 +148,8 @@ class Keyed(Node):
         del self._items[key]
         journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
         if is_only_here:  # equivalent to `release`, without a separate undo entry
+            if METER.origins is not None:
+                METER.origins.note(value, value)
             set_parent(value, None)
             journal.removed.append(value)
 
