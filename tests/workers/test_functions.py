@@ -9,7 +9,7 @@ from typing import Any, Literal
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from moot import Record
+from moot import Record, field
 from moot.workers import Ask, Backoff, Function, worker
 
 from cluster.errors import InvalidName
@@ -45,6 +45,14 @@ class Inner(Record):
 
 class Outer(Record):
     value: Other
+
+
+class Order(Record):
+    discount: int = field.private(0)
+
+
+class Basket(Record):
+    orders: list[Order]
 
 
 class Colour(enum.Enum):
@@ -90,6 +98,15 @@ def test_a_request_goes_to_the_function_that_knows_all_its_fields_and_lacks_the_
     assert found({"name": "a", "note": "b", "gift": True}) == (0, New("a", "b", True))
     assert choose_function(functions[:1], {"name": "a", "note": "b"}) == (functions[0], New("a", "b")), "older code asks"
     assert (found(7), found("7"), found(None), found({"name": "a", "size": 1})) == ((2, 7), (3, "7"), None, None)
+
+
+async def test_a_default_does_not_stand_in_for_a_field_that_the_document_withheld() -> None:
+    functions = [taking(Basket)]
+    assert choose_function(functions, {"orders": [{"discount": 5}]}) == (functions[0], Basket([Order(5)]))
+    backend = Mock()
+    await attempt(functions, Mock(ask=Mock(id="a"), request={"orders": [{}]}), backend)
+    assert "Order.discount is not public: ask with disclose=True" in backend.report.call_args.args[0]
+    backend.give_back.assert_called_once()
 
 
 def test_mistakes_are_reported_immediately() -> None:

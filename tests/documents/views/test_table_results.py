@@ -50,8 +50,8 @@ def test_a_table_is_shown_as_its_field_is(stage: Callable[..., Any], key: str) -
 
 
 @pytest.mark.parametrize(("field", "shown"), [("private(", None), ("visible(may_see, ", {"2": {"number": 2}})])
-def test_a_result_has_all_rows_whatever_the_field_shows(stage: Callable[..., Any], field: str, shown: object) -> None:
-    """Only hidden fields of the rows stay hidden, and exports have even these."""
+def test_a_result_has_the_rows_that_no_policy_hides(stage: Callable[..., Any], field: str, shown: object) -> None:
+    """A private field has no policy. Exports have all rows, with their hidden fields."""
     policy = "@read.policy\n    def may_see(self, job: Job, who: Principal) -> bool: return job.number == 2"
     source = SOURCE.format(key="key='number'", shown="self.jobs").replace("Record, Table", "Principal, Record, Table")
     jobs = stage(source.replace("jobs: Table[Job] = field.public(", f"{policy}\n    jobs: Table[Job] = field.{field}"))
@@ -59,8 +59,9 @@ def test_a_result_has_all_rows_whatever_the_field_shows(stage: Callable[..., Any
     answer, view = jobs.answer("add", number=2), jobs.view("bob")
     offered = json.loads(jobs.instance.exported("offered", Principal("bob", "acme")))
     assert view.get("jobs") == shown
-    assert view["again"] == answer == {"1": {"number": 1}, "2": {"number": 2}}
-    assert offered == {name: {**row, "secret": "hidden"} for name, row in answer.items()}
+    rows = {"1": {"number": 1}, "2": {"number": 2}}
+    assert view["again"] == answer == (shown or rows)
+    assert offered == {name: {**row, "secret": "hidden"} for name, row in rows.items()}
 
 
 def test_a_list_of_rows_fails_with_the_type_to_declare(stage: Callable[..., Any]) -> None:
