@@ -115,3 +115,27 @@ def test_the_asks_of_a_principal_whom_another_document_admits_are_listed(define)
     ticket.beside(module.Organization, key="acme").visitor(AGENT).employ(agents=[AGENT])
     ticket.visitor(CUSTOMER).escalate(to=AGENT)
     assert [ask.request for ask in ticket.visitor(AGENT).asks()] == ["Help"]
+
+
+def test_an_ask_is_gated_although_the_role_has_no_key_yet(define):
+    source = ASKING.replace('field.public("acme")', 'field.public("")').replace("or self.is_agent", "or not self.is_agent")
+    ticket = define(source).Ticket.simulate()
+    ticket.visitor(CUSTOMER).escalate(to=AGENT)
+    assert ticket.visitor(AGENT).asks() == []
+
+
+def test_an_alarm_that_reads_a_role_without_a_key_fails_once(define):
+    members = """
+    @on.message
+    def arm(self, ctx: Command) -> None:
+        ctx.after(timedelta(seconds=1), self.ring)
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        for check in [self.is_agent]:
+            self.org = str(check(ctx.sender))
+"""
+    ticket = define(ASKING.replace('field.public("acme")', 'field.public("")') + members).Ticket.simulate()
+    ticket.visitor(CUSTOMER).arm()
+    ticket.advance(timedelta(seconds=5))
+    assert ["it abstains" in error for error in ticket.errors] == [True]

@@ -1,6 +1,7 @@
 """The cells of the role tests, and their checks.
 
 The model is the organization's list of members: whoever it names has access, but only while a document can confirm that.
+An organization that abstains confirms nothing, in either spelling.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ Change = Callable[[World], None]
 HISTORIES: Final[dict[str, tuple[Change, Change]]] = {
     "admitted": (World.remove, World.admit),
     "removed": (World.admit, World.remove),
+    "expelled": (World.admit, World.expel),
+    "failing": (World.admit, World.spoil),
+    "dissolved": (World.admit, World.dissolve),
     "cut off": (World.admit, World.cut_off),
     "never decided": (World.cut_off, World.cut_off),
 }

@@ -25,20 +25,38 @@ class Said(Event):
     text: str
 
 class Organization(Document, space="orgs", guests=True):
-    gate = anyone
     members: list[Principal] = field.private()
+    expelled: list[Principal] = field.private()
+    is_broken: bool = field.private(False)
+
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return who not in self.expelled
 
     @on.message
     def appoint(self, ctx: Command, people: list[Principal]) -> None:
         self.members = people
 
+    @on.message
+    def expel(self, ctx: Command, who: Principal) -> None:
+        self.expelled.append(who)
+
+    @on.message
+    def spoil(self, ctx: Command) -> None:
+        self.is_broken = True
+
+    @on.delete
+    def dissolve(self, ctx: Command) -> bool:
+        return True
+
     @read.policy(shared_with="subjects")
     def is_member(self, who: Principal) -> bool:
+        assert not self.is_broken
         return who in self.members
 
     @read.policy(shared_with="subjects")
     def is_banned(self, who: Principal) -> bool:
-        return who not in self.members
+        return not self.is_member(who)
 
     @read.export
     def size(self) -> int:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import timedelta
 from types import ModuleType
 from typing import Final
 
 from chaos.privacy.revocation.world import OWNER
+from cluster.errors import KeyRetired
 from cluster.simulate import simulate
 
 COLLEAGUE: Final = "caroline@acme"
@@ -44,6 +46,22 @@ class World:
 
     def _appoint(self, *people: str) -> None:
         self.organization.visitor(OWNER).send("appoint", {"people": [COLLEAGUE, *people]})
+
+    def expel(self) -> None:
+        """Make the principal a stranger whom the organization's gate denies."""
+        self.remove()
+        self.organization.visitor(OWNER).send("expel", {"who": self.who})
+
+    def spoil(self) -> None:
+        """Let the organization's policies fail."""
+        self.organization.visitor(OWNER).send("spoil")
+
+    def dissolve(self) -> None:
+        """Delete the organization, and let a stranger try to take its key and admit the principal."""
+        self.organization.visitor(OWNER).delete()
+        with suppress(KeyRetired):
+            self.organization.visitor("eve@rival").create()
+            self.admit()
 
     def cut_off(self) -> None:
         """Make the principal a member, but keep every other document from confirming that."""

@@ -14,6 +14,7 @@ from chaos.privacy.roles.rejected import REJECTED
 from cluster.documents.api.roles import Role
 from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Attended, Unattended
 from cluster.errors import InvalidBundle
+from cluster.shard.proposals.batcher import Batcher
 from tests.documents.conftest import deployed
 from tests.seeds import extended, first_seed
 
@@ -65,3 +66,22 @@ def test_a_missing_verdict_that_counts_as_a_denial_is_detected(monkeypatch):
     matrix = Matrix(1)
     matrix.run_named("role in field policy/*/read/cut off")
     assert [(failure.case.spelling, failure.checker) for failure in matrix.failures] == [("not is_banned", "revocation")]
+
+
+@pytest.mark.parametrize("history", ["expelled", "failing", "dissolved"])
+def test_an_abstention_that_counts_as_a_denial_is_detected(monkeypatch, history):
+    monkeypatch.setattr(Role, "admits", lambda role, document, who: verdict_of(role, document, who) is True)
+    matrix = Matrix(1)
+    matrix.run_named(f"role in message/*/write/{history}")
+    assert [(failure.case.spelling, failure.checker) for failure in matrix.failures] == [("not is_banned", "revocation")]
+
+
+def verdict_of(role, document, who):
+    return document._moot_caller.verdict_of(who, role.source(document))
+
+
+def test_a_key_that_can_be_taken_is_detected(monkeypatch):
+    monkeypatch.setattr(Batcher, "_pins_to_unused_keys", lambda batcher, commands: {})
+    matrix = Matrix(1)
+    matrix.run_named("role in gate/*/read/dissolved")
+    assert [failure.checker for failure in matrix.failures] == ["revocation"] * len(SPELLINGS)

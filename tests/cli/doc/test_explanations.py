@@ -53,10 +53,10 @@ def test_a_history_without_denials_says_what_it_cannot_show(history, tmp_path, m
     ]
 
 
-@pytest.mark.parametrize(("verdicts", "explains"), [((True, False), True), ((True,), False)])
-def test_other_causes_of_a_denial_are_named_only_if_some_policy_said_no(history, tmp_path, monkeypatch, verdicts, explains):
+@pytest.mark.parametrize(("verdicts", "explains"), [((True, "abstained"), True), ((True, False), False)])
+def test_the_causes_of_an_abstention_are_named_only_if_there_is_one(history, tmp_path, monkeypatch, verdicts, explains):
     row = history["commands"][1]
     consulted = [{"document": "orgs/north", "policy": "is_agent", "verdict": each, "next_step": ""} for each in verdicts]
     monkeypatch.setattr(roles, "denials", lambda _: [SimpleNamespace(position=Position(1, 2), row=row)])
     monkeypatch.setattr(roles, "_denial_row", lambda *_: {**row, "verdicts": consulted})
-    assert any("a verdict is also no if" in line for line in printed(history, tmp_path, "why", "--denied")) is explains
+    assert any("a document abstains if" in line for line in printed(history, tmp_path, "why", "--denied")) is explains

@@ -177,8 +177,18 @@ def test_why_blames_only_the_policies_that_a_command_read(home):
     assert by_role["verdicts"] == [{"document": "orgs/north", "policy": "is_agent", "verdict": False, "next_step": look}]
     assert (by_own_policy["channel"], by_own_policy["verdicts"]) == ("close", [])
     text = moot(home, "doc why t.json --denied").out
-    assert all(each in text for each in ("is_agent of orgs/north said no", "own rules", "does not share", look)), text
+    assert all(each in text for each in ("is_agent of orgs/north said no", "own rules", look)), text
     assert [moot(home, f"doc why t.json {more}").code for more in ("", "/said --denied")] == [Exit.USAGE] * 2
+
+
+async def test_why_explains_an_abstention(tmp_path):
+    async with help_desk(tmp_path) as (node, agent):
+        await node.member.send("tickets", "t", "move", {"org": "south"})
+        with pytest.raises(PermissionDenied):
+            await agent.send("tickets", "t", "note", {"text": "!"})
+        text = (await node.moot("doc why tickets/t --denied")).out
+        assert all(each in text for each in ("is_agent of orgs/south abstained", "does not share")), text
+        await check_replay(node)
 
 
 async def test_why_explains_a_refused_creation(tmp_path):

@@ -13,7 +13,7 @@ import pytest
 from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, Unavailable
 from cluster.simulate.importing import load
 from tests.documents.typescript.project import needs_node, project, with_packages
-from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER
+from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER, code_of
 
 pytestmark = needs_node
 
@@ -65,6 +65,17 @@ def test_a_handler_learns_only_the_verdicts_of_its_sender(classes):
     with pytest.raises(HandlerFailed):
         ticket.visitor(CUSTOMER).check(who=AGENT)
     assert "is not known here" in ticket.errors[-1]
+
+
+def test_a_handler_cannot_catch_an_abstention(classes):
+    org, ticket = help_desk(classes["Organization"], classes["tickets"])
+    org.node.deploy("orgs", code_of("Organization", SOURCE.replace('shared_with="tickets"', 'shared_with="notes"')))
+    org.visitor(AGENT).employ(agents=[AGENT], members=[CUSTOMER])
+    customer = ticket.visitor(CUSTOMER)
+    customer.say(text="!")
+    with pytest.raises(PermissionDenied, match="abstains"):
+        customer.check(who=CUSTOMER)
+    assert ticket.replay().equal
 
 
 def test_only_the_messages_that_read_a_verdict_fail_without_it(classes):

@@ -45,3 +45,11 @@ def test_handlers_read_the_last_value_and_decisions_cannot(installed):
     room.part(host)
     room.advance(timedelta(seconds=10))
     assert user.greet() == "ann@acme"
+
+
+@pytest.mark.parametrize(("more", "spaces"), [(DECISIONS.splitlines()[0], {""}), ("", set())], ids=["delete", "none"])
+def test_a_link_decides_on_access_only_if_a_function_that_decides_can_read_it(installed, more, spaces):
+    source = ROOM.replace(", staleOk: true", "") + more
+    source += 'export const isAnn = room.policy((doc, who) => who === "ann@acme");'
+    room = load(project(installed, f"room{len(spaces)}", source)).simulate(by="ann@acme")
+    assert room.node.document(room.document).program.deciding_spaces == spaces

@@ -10,9 +10,10 @@ from cluster.documents.fibers import FIBERS
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import Principal
+from cluster.replay.verify import replay
 from cluster.shard.proposals.roles.task import IDLE_MS
 from cluster.shard.reads import paused_reads
-from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER, TICKETS, HelpDesk, code_of, reason_of
+from tests.node.core.roles.help_desk import AGENT, CUSTOMER, ORGS, SOURCE, STRANGER, TICKETS, HelpDesk, code_of, reason_of
 
 DENIED, UNAVAILABLE = "PERMISSION_DENIED", "UNAVAILABLE"
 OWN_VIEW = """
@@ -128,6 +129,30 @@ def test_a_connect_handler_has_the_verdicts_of_its_viewer():
 def test_a_policy_that_is_shared_with_another_space_denies():
     desk = HelpDesk(SOURCE.replace('shared_with="tickets"', 'shared_with="invoices"', 1))
     assert desk.read(AGENT) == DENIED
+
+
+def test_an_abstention_denies_at_once_but_only_those_who_depend_on_it():
+    asking = """
+    @on.message
+    def ask(self, ctx: Command) -> bool:
+        return self.is_agent(ctx.sender)
+"""
+    source = SOURCE.replace("who == self.customer or self.is_agent(who)", "self.is_agent(who) or who == self.customer") + asking
+    desk = HelpDesk(source.replace('shared_with="tickets"', 'shared_with="invoices"', 1))
+    assert reason_of(desk.send(CUSTOMER, "say", text="!")) == ""
+    assert desk.read(CUSTOMER)["said"] == "Help!"
+    failure = desk.send(CUSTOMER, "ask").failure
+    assert (failure.reason, failure.retryable, failure.details["by"]) == (DENIED, False, "verdict")
+    assert replay(desk.history()).chain == "verified"
+
+
+def test_a_policy_says_no_even_to_a_principal_whom_its_gate_denies():
+    gate = "@read.gate\n    def enter(self, who: Principal) -> bool:\n        return who.agent != 'sam'"
+    desk = HelpDesk(SOURCE.replace("gate = anyone", gate), nodes=1)
+    assert reason_of(desk.open(STRANGER, desk.unused_keys[0])) == "HANDLER_REFUSED"
+    desk.client.result(Kind.SEND, desk.org, "employ", {"agents": [], "members": [STRANGER]}, space=ORGS)
+    desk.world.run(50)
+    assert reason_of(desk.open(STRANGER, desk.unused_keys[0])) == DENIED
 
 
 def test_an_outage_of_the_organization_fails_closed():
