@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import msgspec
 
 from cluster.documents import canonical_json
-from cluster.documents.handlers.context import Maybe
+from cluster.documents.handlers.context import Maybe, void_maybe
 from cluster.documents.handlers.flows.shared_values import COPIED, LENT
 from cluster.documents.handlers.flows.types import describe, empty_container
 from cluster.documents.local_time.zones import NEEDED_ZONE, ZoneInfo, Zones
@@ -192,6 +192,8 @@ class VariableEncoder:
         if kind is range:
             return ["range", *(self._of(each, depth) for each in (value.start, value.stop, value.step))]
         if isinstance(value, Maybe):
+            if value._moot_is_void:
+                return ["void", value.present]
             position = None if value.position is None else [value.position.epoch, value.position.index]
             return ["maybe", value.present, self._of(value.value, depth), position]
         if isinstance(value, Rest):
@@ -474,6 +476,7 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
     "maybe": lambda restoring, present, value, path: Maybe(
         restoring._of(value), present, position=None if path is None else Position(*path)
     ),
+    "void": lambda _, present: void_maybe(present),
     "rest": lambda restoring, items: Rest(restoring._of(items)),
     "tuple": lambda restoring, items: tuple([restoring._of(each) for each in items]),
     "frozenset": lambda restoring, items: FrozenSet([restoring._of(each) for each in items]),

@@ -31,7 +31,8 @@ def probe_truth_of_an_empty_result():
                 self.seen = str([bool(each) for each in [done]])
         """
     )
-    attempt(ann.answer, ann.send("go"), None)
+    ann.send("go")
+    attempt(ann.asks()[0].answer, None)
 
 
 @releases(8)
