@@ -18,7 +18,8 @@ import psutil
 from chaos.live.pauses import Fault
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_path
-from cluster.errors import ClusterError, CodeMissing
+from cluster.documents.deploy.checks.wider_access import ACCESS
+from cluster.errors import ClusterError, CodeMissing, InvalidBundle
 from cluster.foundation.command_errors import CommandFailed
 from cluster.foundation.config import SHARDS_DEFAULT
 from cluster.foundation.session.client_events import Settings
@@ -101,17 +102,22 @@ def patient_client(addresses: Sequence[str], proof: Mapping[str, Any], settings:
 
 
 async def deploy_to(
-    places: Sequence[NodeRoute], operator: connect, space: str, bundle: bytes, *, drop_fields: bool = False
+    places: Sequence[NodeRoute], operator: connect, space: str, bundle: bytes, *, consents: bool = False
 ) -> None:
     """Deploy code, and wait until these nodes know the space. Raises ClusterError and NotReached.
 
-    drop_fields: deploy even if the new code drops fields of existing documents.
+    consents: deploy even if the new code drops fields or has other effects that need consent, but not if it rejects messages.
     """
+    force = False
     async with operator as client:
         for retries_left in reversed(range(12)):
             try:
-                await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=drop_fields)
+                await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=consents, force=force)
                 break
+            except InvalidBundle as error:
+                if not (consents and retries_left and error.details.get("first") == ACCESS):
+                    raise
+                force = True
             except CodeMissing:  # on a busy machine, compiling takes longer than a node waits
                 if not retries_left:
                     raise
@@ -300,7 +306,7 @@ class LiveCluster:
     async def deploy_bundle(self, name: str, bundle: bytes) -> None:
         """Like `deploy`, for an encoded bundle."""
         places = [self.place(node) for node in self.running()]
-        await deploy_to(places, self.client(*self.running()), name, bundle, drop_fields=True)
+        await deploy_to(places, self.client(*self.running()), name, bundle, consents=True)
 
     async def leader_of(self, space: str, key: str, timeout_s: float = WITHIN_S) -> LocalNode:
         """Wait for a running node that reports itself as the leader of the document's shard. Raises NotReached."""
