@@ -826,9 +826,11 @@ _OTHERS: Final = (
     ),
     Explanation(
         "empty-link",
-        'A gate that reads a link without testing `.present`, in a class with `on_missing="create"`',
-        "explicit creation, or a test of `.present` that decides who may create the document",
-        "Links are empty while a first use creates the document, so the gate would ignore a list of members or of bans.",
+        "Without a test of `.present`: a gate or policy that admits if a link is empty, or a gate that reads a link in a class "
+        'with `on_missing="create"`',
+        "a test of `.present` that decides who has access without a value, or explicit creation",
+        "A link is empty if its source is deleted or fails, and while a first use creates the document. The policy would then "
+        "ignore a list of members or of bans.",
         _LOBBY.format(""),
         _LOBBY.format("        if not self.club.present:\n            return who.agent == 'host'\n"),
         entry="document:Stage",

@@ -1,0 +1,50 @@
+"""Tests that deployment rejects a gate or policy that an empty link opens, unless the author says what is meant."""
+
+import pytest
+
+from cluster.errors import InvalidBundle
+from tests.documents.conftest import deployed, loaded
+
+SOURCE = """from moot import Document, Principal, anyone, link, read
+class Club(Document, space="clubs"):
+    gate = anyone
+    @read.export
+    def banned(self) -> list[Principal]:
+        return []
+class Board(Document, space="boards"):
+    bans = link(Club.banned, key=lambda self: "chess")
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        {}
+"""
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return who not in self.bans.get([])",
+        "return not (who.agent == 'eve' or who in self.bans.get(()))",
+        "return who.agent == 'ann' and who not in (self.bans.value or [])",
+        "return not self.bans",
+        "if who in self.bans.get([]):\n            return False\n        return True",
+        "if not self.bans.get(None):\n            return True\n        return False",
+    ],
+)
+def test_a_gate_that_an_empty_link_opens_is_rejected_but_still_loads(body):
+    with pytest.raises(InvalidBundle, match=r"^document.py:11: empty-link: enter admits if self.bans is empty.*present"):
+        deployed(SOURCE.format(body), "document:Board")
+    assert loaded(SOURCE.format(body), entry="document:Board")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return who in self.bans.get([])",
+        "return who not in self.bans.get([who])",
+        "return self.bans.present and who not in self.bans.get([])",
+        "return not self.bans.present or who not in self.bans.get([])",
+        "if who not in self.bans.get([]):\n            return False\n        return True",
+    ],
+)
+def test_a_gate_that_denies_without_a_value_or_says_what_it_means_is_accepted(body):
+    assert deployed(SOURCE.format(body), "document:Board")
