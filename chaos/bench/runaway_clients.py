@@ -31,7 +31,7 @@ WEBHOOK_SECRET: Final = "the secret of a benchmark"
 def write_webhook_secrets(folder: Path) -> Path:
     """Write the file with which nodes verify the webhook of the subjects, and return its path."""
     path = folder / "webhooks.toml"
-    path.write_text(f'[{SPACE}.run]\nscheme = "github"\nsecrets = ["{WEBHOOK_SECRET}"]\n', encoding="utf-8")
+    path.write_text(f'[{SPACE}.run]\nscheme = "github"\nsecrets = ["{WEBHOOK_SECRET}"]\ndocuments = "any"\n', encoding="utf-8")
     path.chmod(0o600)
     return path
 
@@ -111,18 +111,19 @@ class LiveClients:
         return None
 
     async def _send_http(self, request: Request) -> None:
-        """Send a request without a body. It is always signed, which only a webhook looks at."""
+        """Send a request. It is always signed, which only a webhook looks at."""
+        id = secrets.token_hex()  # also the body, because a repeated body would not run
         lines = [
             f"{'GET' if request.kind is Kind.READ else 'POST'} /{SPACE}/{request.key}{request.payload['path']} HTTP/1.1",
             f"host: {HOST}:{self._node.http_port}",
             f"moot-principal: {request.who}",
-            f"x-hub-signature-256: sha256={hmac.digest(WEBHOOK_SECRET.encode(), b'', 'sha256').hex()}",
-            f"x-github-delivery: {secrets.token_hex()}",
-            "content-length: 0",
+            f"x-hub-signature-256: sha256={hmac.digest(WEBHOOK_SECRET.encode(), id.encode(), 'sha256').hex()}",
+            f"x-github-delivery: {id}",
+            f"content-length: {len(id)}",
         ]
         reader, writer = await asyncio.open_connection(HOST, self._node.http_port)
         try:
-            writer.write("\r\n".join([*lines, "", ""]).encode())
+            writer.write("\r\n".join([*lines, "", id]).encode())
             await reader.readline()
         finally:
             writer.close()

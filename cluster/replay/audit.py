@@ -21,7 +21,9 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, BadRequest, decode_request, encode_request
+from cluster.documents.http.bad_request import BadRequest
+from cluster.documents.http.multi_dict import MultiDict, grouped, ungrouped
+from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, decode_request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL, Instance, Outcome, Settings
 from cluster.documents.state.patches.differences import diff
 from cluster.documents.state.values.scalars import FLIPPED
@@ -251,7 +253,7 @@ def _other_request(payload: str) -> bytes:
     request = decode_request(payload.encode())
     if request.media_type == FORM_MEDIA_TYPE:
         try:
-            body = urlencode(another(request.form())).encode()
+            body = urlencode(another(grouped(request.form())), doseq=True).encode()
         except BadRequest:
             body = request.body
     elif request.media_type == JSON_MEDIA_TYPE:
@@ -261,4 +263,5 @@ def _other_request(payload: str) -> bytes:
             body = request.body
     else:
         body = request.body.translate(FLIPPED)
-    return encode_request(replace(request, query=another(request.query), body=body))
+    query = MultiDict(ungrouped(another(grouped(request.query))))
+    return encode_request(replace(request, query=query, body=body))

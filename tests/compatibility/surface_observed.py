@@ -391,7 +391,7 @@ def write_project() -> None:
     Path("second/notes.py").write_text(NOTES.replace("version=1", "version=2"))
     Path("patch.json").write_text('[{"op": "replace", "path": "/count", "value": 7}]')
     Path("webhooks.toml").touch(0o600)
-    Path("webhooks.toml").write_text(f'[notes.orders]\nscheme = "github"\nsecrets = ["{SECRET}"]\n')
+    Path("webhooks.toml").write_text(f'[notes.orders]\nscheme = "github"\nsecrets = ["{SECRET}"]\ndocuments = ["a"]\n')
 
 
 def observe(expected: dict[str, list[str]]) -> dict[str, set[str]]:

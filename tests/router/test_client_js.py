@@ -544,6 +544,13 @@ def test_a_file_takes_a_few_round_trips_and_its_parts_stay_in_order() -> None:
     assert told["thin"]["flyingMax"] == 2
 
 
+def test_a_downloaded_file_keeps_its_type_only_if_it_cannot_run_as_a_page() -> None:
+    inert = ["image/png", "video/webm; codecs=vp8", "text/plain; charset=utf-8", "application/pdf"]
+    pages = ["text/html", "image/svg+xml", "text/xml", "application/xhtml+xml", "unknown/unknown", "text/plain;a=b,text/html"]
+    told = script_output("downloaded_types.mjs", *inert, *pages, client=STATIC / "files.min.js")
+    assert told == [[kind, kind] for kind in inert + ["application/octet-stream"] * len(pages)]
+
+
 def test_a_page_leaves_a_gateway_that_hangs_in_time_although_the_network_was_slow_before() -> None:
     told = script_output("hung_gateways.mjs")
     assert told["silent"] <= 9_000 + 1_000 + 2_000

@@ -57,6 +57,34 @@ async def test_a_file_that_a_browser_could_execute_is_served_as_a_download() -> 
             send(browser, "take_down", {"hash": script.hash})
 
 
+SERVING = """
+from moot import Blob, Command, Document, Response, anyone, on, read
+
+class Album(Document, on_missing="create"):
+    gate = anyone
+    picture: Blob | None = None
+
+    @on.message
+    def hang(self, ctx: Command, picture: Blob) -> None:
+        self.picture = picture
+
+    @read.http("/{how}")
+    def show(self, how: str) -> Response:
+        body = "<p>own" if how == "own" else self.picture.data
+        headers = {"content-disposition": "inline"} if how == "trusted" else {}
+        return Response(body, media_type=self.picture.media_type, headers=headers)
+"""
+
+
+async def test_an_upload_that_a_handler_returns_as_a_page_is_a_download() -> None:
+    async with browsing() as browser:
+        browser.backend.deploy("album", SERVING)
+        for media_type, expected in (("text/html", "attachment"), ("image/svg+xml", "attachment"), ("image/png", None)):
+            send(browser, "hang", {"picture": as_sent(Blob(b"<script>alert(1)</script>", media_type))})
+            answers = [await browser.get(f"/album/wall/{how}") for how in ("file", "own", "trusted")]
+            assert [answer.headers.get("content-disposition") for answer in answers] == [expected, None, "inline"]
+
+
 async def test_an_invalid_hash_is_treated_as_an_ordinary_path() -> None:
     async with browsing() as browser:
         browser.backend.deploy("album", ALBUM)

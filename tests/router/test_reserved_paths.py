@@ -62,7 +62,8 @@ async def outcome(browser: Browser, key: str, headers: dict[str, str] | None = N
 
 @pytest.fixture
 def secrets(tmp_path) -> WebhookSecrets:
-    (tmp_path / "secrets.toml").write_text(f"[shop.orders]\nscheme = 'github'\nsecrets = ['{SECRET.decode()}']\n")
+    table = f"[shop.orders]\nscheme = 'github'\nsecrets = ['{SECRET.decode()}']\ndocuments = 'any'\n"
+    (tmp_path / "secrets.toml").write_text(table)
     return WebhookSecrets(str(tmp_path / "secrets.toml"))
 
 

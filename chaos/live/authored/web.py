@@ -21,6 +21,7 @@ from chaos.authored.payloads import decoded
 from cluster.chaos.actor import Call
 from cluster.client.credentials import Credentials
 from cluster.documents.http.calls import Answer
+from cluster.documents.http.multi_dict import grouped
 from cluster.documents.http.requests import RESPONSE_HEADERS, Request
 from cluster.documents.http.requests import decode_request as request_of
 from cluster.errors import Applied, OutcomeUnknown
@@ -80,7 +81,7 @@ class HttpClient:
                 trusted = ssl.create_default_context(cadata=self._credentials.trust.bundle() or None)
                 connection.sock = trusted.wrap_socket(connection.sock, server_hostname=name)
                 headers = {**headers, "host": name}
-            query = f"?{urlencode(request.query)}" if request.query else ""
+            query = f"?{urlencode(grouped(request.query), doseq=True)}" if request.query else ""
             connection.request(request.method, f"{self._path}{quote(request.path)}{query}", request.body or None, dict(headers))
             answer = connection.getresponse()
             kept = {name.lower(): value for name, value in answer.getheaders() if name.lower() in RESPONSE_HEADERS}

@@ -18,7 +18,7 @@ from cluster.documents import canonical_json
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
 from cluster.documents.handlers.outbox import OVERSIZED, decode_delivery
-from cluster.documents.http.requests import BadRequest
+from cluster.documents.http.bad_request import BadRequest
 from cluster.documents.runtime import HTTP_CHANNEL, Limits, Program
 from cluster.documents.state import StateType, expansion
 from cluster.documents.state.expansion import BYTES_MAX, SLIGHT, UNMETERED_MAX, Expansion, Typed
@@ -152,7 +152,7 @@ def _readings(program: DocumentProgram, channel: str, payload: bytes, limit: Exp
         kinds = program.body_types.of(routes.route_of(request))
         if not kinds:
             return []
-        body = request._json_value(exact=False)
+        body = request._json_value(program.semantics, exact=False)
     except (RejectedError, BadRequest, UnicodeEncodeError):
         return []
     return [[(kind, body)] for kind in kinds]

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypedDict, TypeVar, Unpack
-from urllib.parse import parse_qsl, quote_plus, unquote
+from urllib.parse import parse_qsl, unquote, urlencode
 
 import msgspec
 
 from cluster.documents import sent_values
+from cluster.documents.http.multi_dict import MultiDict
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, Request, decode_request, payload_of
 from cluster.documents.http.response_headers import response_of
 
@@ -62,10 +63,13 @@ def answer_of(plain: Mapping[str, Any], payload: bytes) -> Answer:
 
 
 class Sent(TypedDict, total=False):
-    """The optional keyword arguments of a test's HTTP request. `media_type` applies only to `body`, not to `json` or `form`."""
+    """The optional keyword arguments of a test's HTTP request. `media_type` applies only to `body`, not to `json` or `form`.
+
+    A list in `form` repeats its name.
+    """
 
     json: object
-    form: Mapping[str, str] | None
+    form: Mapping[str, str | list[str]] | None
     body: bytes
     media_type: str
     headers: Mapping[str, str] | None
@@ -111,10 +115,10 @@ class Requests(Generic[ResultT]):
             body = sent_values.encode(json)
             media_type = JSON_MEDIA_TYPE
         elif (form := sent.get("form")) is not None:
-            body = "&".join(f"{quote_plus(name)}={quote_plus(value)}" for name, value in form.items()).encode()
+            body = urlencode(form, doseq=True).encode()
             media_type = FORM_MEDIA_TYPE
         where, _, query = path.partition("?")
         where = "/".join(map(unquote, where.split("/")))
         given = {name.lower(): value for name, value in (sent.get("headers") or {}).items()}
-        request = Request(method, where, dict(parse_qsl(query, keep_blank_values=True)), given, body, media_type)
+        request = Request(method, where, MultiDict(parse_qsl(query, keep_blank_values=True)), given, body, media_type)
         return self._send(request, payload_of(request), sent)

@@ -64,10 +64,8 @@ class _Part(NamedTuple):
     content: bytes
 
 
-def parts_of(body: bytes, *, nested: bool = True) -> dict[str, str | SentFile]:
-    """Parse a form into its parts by name.
-
-    The last of a repeated name wins. Raises ValueError with a message for the client.
+def parts_of(body: bytes, *, nested: bool = True) -> list[tuple[str, str | SentFile]]:
+    """Parse a form into the names and values of its parts. Raises ValueError with a message for the client.
 
     nested: whether to unpack `multipart/mixed` parts, which bundle format 4 reads as text.
     """
@@ -76,7 +74,7 @@ def parts_of(body: bytes, *, nested: bool = True) -> dict[str, str | SentFile]:
         parts = [inner for part in parts for inner in _expand_file_group(part)]
     charset = next((part.content for part in parts if part.disposition.get("name") == "_charset_"), b"")
     codec = _codec(charset.decode("latin-1"))
-    return dict(_field(part, codec) for part in parts)
+    return [_field(part, codec) for part in parts]
 
 
 def sent_file(path: str, content: bytes, media_type: str) -> SentFile:

@@ -13,17 +13,18 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, get_origin, overload
+from typing import Any, Final, TypeVar, cast, get_origin, overload
 
 from cluster.documents import canonical_json
 from cluster.documents.api.newer_values import without_unknown
 from cluster.documents.http import multipart
+from cluster.documents.http.bad_request import BadRequest, validate
+from cluster.documents.http.multi_dict import MultiDict, grouped, ungrouped
 from cluster.documents.meter import METER, charge, charge_items, charge_since, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
-from cluster.documents.sandbox.exception_messages import AUTHORED
-from cluster.documents.state import Blob, Refused, StateType, json_coercion, state_type
+from cluster.documents.state import Blob, StateType, json_coercion, state_type
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.types import MembersType
 from cluster.documents.state.values.dicts import DictType
@@ -32,10 +33,12 @@ from cluster.documents.stored_formats.json_bodies import strict_value
 from cluster.documents.stored_formats.rules import (
     FULL_MULTIPART,
     HTTP_HEADERS,
+    INPUT_HOOKS,
     JSON_COERCION,
     MULTIPART_FORMS,
     NESTED_JSON,
     NESTED_MULTIPART,
+    REPEATED_NAMES,
 )
 from cluster.errors import InvalidName, InvalidPayload, TooLarge
 
@@ -100,18 +103,6 @@ _PLAIN_KINDS: Final = (Any, dict, list, dict[str, Any], list[Any])
 _MEDIA_TYPE: Final = re.compile(r' *[^ ()<>@,;:\\"/\[\]?=]+/[^ ()<>@,;:\\"/\[\]?=]+ *(?:;.*)?')
 
 
-class BadRequest(Refused):
-    """The handler cannot read the request. Answered with status 400; other refusals have 409.
-
-    The refusal of an invalid HTTP request. It produces status 400, whereas other refusals produce 409.
-    """
-
-    # Results are replicated and must be identical across releases, so this message must never change.
-    def __init__(self, message: str = "the request can not be read") -> None:
-        super().__init__(message)
-        setattr(self, AUTHORED, True)  # expose the message to clients: it does not depend on the Python version
-
-
 def _fold_case(name: Any) -> Any:
     """Lower-case a header name, because HTTP ignores case. Format 1 code must use lower-case names itself."""
     return name.lower() if isinstance(name, str) and METER.semantics >= HTTP_HEADERS else name
@@ -134,13 +125,20 @@ class Headers(dict[str, str]):
         return super().get(_fold_case(name), default)
 
 
+def _by_name(pairs: Iterable[tuple[str, T]] = ()) -> MultiDict[T]:
+    """Collect fields for the running code. Earlier formats get a plain dictionary with the last value of each name."""
+    if METER.semantics < REPEATED_NAMES:
+        return cast("MultiDict[T]", dict(pairs))
+    return MultiDict(pairs)
+
+
 @dataclass(frozen=True, slots=True)
 class Request:
     """The request that an HTTP handler receives. Its methods raise BadRequest for an invalid body.
 
     method: GET, POST, PUT, PATCH or DELETE.
     path: the decoded path after the document's key, or "/".
-    query: the query parameters. If a name is repeated, only its last value is kept.
+    query: the query parameters. Read a repeated name with `query.getlist(name)`; any other read of it raises BadRequest.
     headers: the request headers that are on Moot's allowlist, with lower-case names. Lookup is case-insensitive.
     body: the raw bytes.
     media_type: the body's Content-Type, in lower case and without parameters such as the charset. Empty if there is none.
@@ -148,7 +146,7 @@ class Request:
 
     method: str
     path: str = "/"
-    query: dict[str, str] = field(default_factory=dict)
+    query: MultiDict[str] = field(default_factory=_by_name)
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     media_type: str = ""
@@ -164,36 +162,41 @@ class Request:
         except UnicodeDecodeError:
             raise BadRequest("the body is not UTF-8") from None
 
-    def form(self) -> dict[str, str]:
-        """The fields of a submitted form. For a file input, the value is the file's name.
+    def form(self) -> MultiDict[str]:
+        """The fields of a submitted form, as a dictionary. For a file input, the value is the file's name. Read a repeated name
+        with `form().getlist(name)`; any other read of it raises BadRequest.
 
         Raises BadRequest if the body is not in this format.
         """
         if self.media_type == MULTIPART_MEDIA_TYPE and METER.semantics >= MULTIPART_FORMS:
-            return {name: part if isinstance(part, str) else part.name for name, part in self._parts().items()}
+            return _by_name((name, part if isinstance(part, str) else part.name) for name, part in self._parts())
         if self.media_type != FORM_MEDIA_TYPE:
             raise BadRequest(f"the body is no form: {self.media_type or 'it has no media type'}")
         charge(len(self.body))
-        return fields_of(self.body)
+        return _by_name(fields_of(self.body))
 
-    def files(self) -> dict[str, Blob]:
-        """The files of a multipart form, by field name.
+    def files(self) -> MultiDict[Blob]:
+        """The files of a multipart form, as a dictionary by field name. Read several files of one name with
+        `files().getlist(name)`; any other read of them raises BadRequest.
 
         Raises BadRequest if the body is not in this format.
         """
         check_newer(MULTIPART_FORMS)
-        return {name: part.file for name, part in self._parts().items() if not isinstance(part, str)}
+        return _by_name((name, part.file) for name, part in self._parts() if not isinstance(part, str))
 
-    def _parts(self) -> dict[str, str | multipart.SentFile]:
+    def _parts(self) -> Iterable[tuple[str, str | multipart.SentFile]]:
         if self.media_type != MULTIPART_MEDIA_TYPE:
             raise BadRequest(f"the body is no form with files: {self.media_type or 'it has no media type'}")
         charge(len(self.body))
         try:
             if METER.semantics < FULL_MULTIPART:
-                return multipart_format3.parts_of(self.body, multipart.sent_file)
-            return multipart.parts_of(self.body, nested=METER.semantics >= NESTED_MULTIPART)
+                return multipart_format3.parts_of(self.body, multipart.sent_file).items()
+            parts = multipart.parts_of(self.body, nested=METER.semantics >= NESTED_MULTIPART)
         except ValueError as error:
             raise BadRequest(str(error)) from None
+        if METER.semantics < REPEATED_NAMES:
+            return dict(parts).items()  # a later text replaces a file
+        return parts
 
     @overload
     def json(self) -> Any: ...
@@ -219,7 +222,7 @@ class Request:
                     self.body, canonical_json.parse, METER.semantics, depth_max=JSON_DEPTH_MAX, typed=not plain
                 )
             else:
-                value = self._json_value(exact=plain)
+                value = self._json_value(METER.semantics, exact=plain)
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None
@@ -239,13 +242,16 @@ class Request:
             raise BadRequest(f"the body does not fit {wanted.name}{path and f': {path}'}") from None
         if METER.inputs is not None:
             METER.inputs.append(converted)
+        if METER.semantics >= INPUT_HOOKS:
+            validate("the body", wanted, converted)
         return converted
 
-    def _json_value(self, *, exact: bool) -> Any:
+    def _json_value(self, semantics: int, *, exact: bool) -> Any:
         text = self.body
         if self.media_type == FORM_MEDIA_TYPE and text.startswith(b"payload="):
             charge_since(JSON_COERCION, len(text))
-            text = fields_of(text)["payload"].encode()
+            collect = MultiDict if semantics >= REPEATED_NAMES else dict
+            text = collect(fields_of(text))["payload"].encode()
         return canonical_json.parse_value(text, depth_max=JSON_DEPTH_MAX - 1, exact=exact)  # as deep as a parameter
 
 
@@ -335,15 +341,16 @@ def _is_media_type(value: object) -> bool:
     return _MEDIA_TYPE.fullmatch(value) is not None
 
 
-def fields_of(body: bytes) -> dict[str, str]:
-    """Parse a URL-encoded form or query. If a name is repeated, only its last value is kept. Raises BadRequest."""
+def fields_of(body: bytes) -> list[tuple[str, str]]:
+    """Parse a URL-encoded form or query into names and values. Raises BadRequest."""
     if body.count(b"&") >= FORM_FIELDS_MAX:
         raise BadRequest(f"a form has at most {FORM_FIELDS_MAX} fields")
-    found = {}
+    found = []
     for part in body.split(b"&"):
         if part:
             name, _, value = part.partition(b"=")
-            found[_unquote(name)] = _unquote(value)
+            text = _unquote(value)  # first, because its error is the one that histories hold
+            found.append((_unquote(name), text))
     return found
 
 
@@ -374,7 +381,7 @@ def encode_request(request: Request) -> bytes:
 def _plain(request: Request) -> dict[str, Any]:
     plain: dict[str, Any] = {"method": request.method, "path": request.path}
     if request.query:
-        plain["query"] = dict(sorted(request.query.items()))
+        plain["query"] = dict(sorted(grouped(request.query).items()))
     if request.headers:
         plain["headers"] = dict(sorted(request.headers.items()))
     if request.media_type:
@@ -419,12 +426,17 @@ def payload_of(request: Request, body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -
     return encode_request(request)
 
 
-def check_request(given: Mapping[str, object], body_bytes_max: int = REQUEST_BODY_BYTES_MAX) -> Request:
-    """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit."""
+def check_request(
+    given: Mapping[str, object], body_bytes_max: int = REQUEST_BODY_BYTES_MAX, *, repeats: bool = True
+) -> Request:
+    """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit.
+
+    repeats: whether a name in the query may have a list of values.
+    """
     for name in given:
         if name not in _MEMBERS:
             raise InvalidPayload(f"a request has no {name!r}")
-    query = _texts(given, "query")
+    query = MultiDict(_texts(given, "query", lists=repeats))
     headers = Headers(_texts(given, "headers"))
     body = _checked_body(given)
     members: Any = given
@@ -446,8 +458,7 @@ def _check(request: Request, body_bytes_max: int) -> None:
     if not isinstance(media_type, str) or not _is_media_type(media_type):
         raise InvalidPayload("the body has an invalid media type")
 
-    query = request.query
-    if query and sum(len(name.encode()) + len(value.encode()) for name, value in query.items()) > REQUEST_QUERY_BYTES_MAX:
+    if request.query and _size_of(request.query) > REQUEST_QUERY_BYTES_MAX:
         raise TooLarge(f"the query must be at most {REQUEST_QUERY_BYTES_MAX} bytes", limit="request_query_bytes_max")
 
     for name, value in request.headers.items():
@@ -462,13 +473,18 @@ def _check(request: Request, body_bytes_max: int) -> None:
         raise TooLarge(f"the body must be at most {body_bytes_max} bytes", limit="request_body_bytes_max")
 
 
-def _texts(given: Mapping[str, object], member: str) -> dict[str, str]:
-    if member not in given:
-        return {}
-    texts = given[member]
-    if not isinstance(texts, dict) or not all(isinstance(value, str) for value in texts.values()):
-        raise InvalidPayload(f"the {member} of a request must be an object with string values")
-    return dict(sorted(texts.items()))
+def _size_of(query: Mapping[str, str]) -> int:
+    return sum(len(name.encode()) + len(value.encode()) for name, value in ungrouped(grouped(query)))
+
+
+def _texts(given: Mapping[str, object], member: str, *, lists: bool = False) -> list[tuple[str, str]]:
+    """Return the names and values of an object of strings, sorted by name. lists: whether a name may have several."""
+    texts = given.get(member, {})
+    if isinstance(texts, dict):
+        pairs = list(ungrouped(texts) if lists else texts.items())
+        if all(isinstance(value, str) for _, value in pairs):
+            return sorted(pairs, key=lambda pair: pair[0])
+    raise InvalidPayload(f"the {member} of a request must be an object with string values")
 
 
 def _checked_body(given: Mapping[str, object]) -> bytes:
@@ -488,7 +504,7 @@ def decode_request(payload: bytes) -> Request:
     return Request(
         plain["method"],
         plain["path"],
-        plain.get("query", {}),
+        _by_name(ungrouped(plain.get("query", {}))),
         Headers(plain.get("headers", {})) if METER.semantics >= HTTP_HEADERS else plain.get("headers", {}),
         body_of(plain),
         plain.get("media_type", ""),

@@ -17,12 +17,16 @@ from typing import Final
 
 from cluster.documents.http.requests import Request, payload_of
 from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_spec
+from cluster.documents.stored_formats.rules import SIGNED_BODIES
 from cluster.ids import MOOT_AUTHORITY
 
 WEBHOOK_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,62}\Z")
 ID_HEADER: Final = "ce-id"
 TYPE_HEADER: Final = "ce-type"
 """The CloudEvents attributes that carry a delivery's ID and, if the body does not have it, its event type."""
+SOURCE_HEADER: Final = "ce-source"
+UNSIGNED_SOURCE: Final = "github"
+"""The source of a delivery whose ID is not signed. Anyone who has captured it could send it again under another ID."""
 DELIVERY_BYTES_MAX: Final = 1024 * 1024
 """The maximum size of a delivery's body from bundle format 5 on. Its encoding must also fit the limit on payloads."""
 DELIVERIES_FIELD: Final = "-deliveries"
@@ -52,23 +56,33 @@ def delivery_payload(request: Request, id: str) -> bytes:
 
 
 def delivery_fields() -> dict[str, FieldSpec]:
-    """The hidden field of classes with webhooks, which maps the digest of each delivery ID to its time, oldest first."""
+    """The hidden field of classes with webhooks, which maps the digests of deliveries to their time, oldest first."""
     return {DELIVERIES_FIELD: field_spec(DELIVERIES_FIELD, dict[str, int], owner=Record)}
 
 
-def has_run(root: StateRoot, name: str, id: str) -> bool:
-    """Whether the document has recorded this delivery of the webhook `name`."""
-    return _digest(name, id) in root.get(DELIVERIES_FIELD)
+def digests_of(name: str, request: Request, semantics: int) -> list[str]:
+    """Return the digests of a delivery to the webhook `name`: that of its ID, and if that is unsigned, of its body."""
+    digests = [_digest(f"{name}/{request.headers[ID_HEADER]}".encode())]
+    if semantics >= SIGNED_BODIES and request.headers.get(SOURCE_HEADER) == UNSIGNED_SOURCE:
+        digests.append(_digest(f"{name}:".encode() + request.body))
+    return digests
 
 
-def record(root: StateRoot, name: str, id: str, now_ms: int) -> None:
+def has_run(root: StateRoot, digests: list[str]) -> bool:
+    """Whether the document has recorded a delivery with any of these digests."""
+    known: Dict[str, int] = root.get(DELIVERIES_FIELD)
+    return any(digest in known for digest in digests)
+
+
+def record(root: StateRoot, digests: list[str], now_ms: int) -> None:
     """Record a delivery as part of the running command, and evict old ones."""
     known: Dict[str, int] = root.get(DELIVERIES_FIELD)
     for oldest in list(islice(known, EXPIRED_AT_ONCE)):
-        if len(known) >= DELIVERIES_MAX or known[oldest] < now_ms - DELIVERY_KEPT_MS:
+        if len(known) + len(digests) > DELIVERIES_MAX or known[oldest] < now_ms - DELIVERY_KEPT_MS:
             del known[oldest]
-    known[_digest(name, id)] = now_ms
+    for digest in digests:
+        known[digest] = now_ms
 
 
-def _digest(name: str, id: str) -> str:
-    return blake2b(f"{name}/{id}".encode(), digest_size=12).hexdigest()
+def _digest(identity: bytes) -> str:
+    return blake2b(identity, digest_size=12).hexdigest()

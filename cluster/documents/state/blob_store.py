@@ -202,6 +202,9 @@ class DocumentBlobs:
         self._new_files: dict[str, int] = NO_ENTRIES
         self.reload()
 
+    def __contains__(self, hash: object) -> bool:
+        return hash in self._stored
+
     @property
     def _stored(self) -> dict[str, Content]:
         store: BlobStore = self._root.raw(BLOBS_FIELD)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.http.bad_request import BadRequest
+from cluster.documents.http.multi_dict import MultiDict, grouped
 from cluster.documents.http.requests import Request, Response
 from cluster.documents.state import StateType
 
@@ -56,13 +58,27 @@ def body_reader(body: str, annotation: Any, kind: StateType | None) -> Callable[
     return lambda request: kind.to_json(kind.admit(request.json(annotation)))
 
 
-def request_json(request: Request, body_of: Callable[[Request], Any]) -> dict[str, Any]:
-    """Build the `http` member of a guest's request."""
+def request_json(request: Request, body_of: Callable[[Request], Any], *, repeated_names: bool) -> dict[str, Any]:
+    """Build the `http` member of a guest's request. Raises BadRequest. repeated_names: see `manifest.Route`."""
+    fields_json = grouped if repeated_names else _single_values
+    body = body_of(request)
     return {
         "method": request.method,
         "path": request.path,
-        "query": dict(request.query),
+        "query": fields_json(request.query),
         "headers": dict(request.headers),
         "media_type": request.media_type,
-        "body": body_of(request),
+        "body": fields_json(body) if isinstance(body, MultiDict) else body,
     }
+
+
+def _single_values(fields: Mapping[str, str]) -> dict[str, Any]:
+    """Return the value of each name. Raises BadRequest for a repeated one, because the guest may read any of them."""
+    values = {}
+    for name in fields:
+        try:
+            values[name] = fields[name]
+        except BadRequest:
+            advice = "send one, or declare `repeated_names` for the route, as the current moot-client does"
+            raise BadRequest(f"the request has several values for {name!a}: {advice}") from None
+    return values

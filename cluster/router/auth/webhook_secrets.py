@@ -22,6 +22,7 @@ from cluster.router.auth.webhook_signatures import SCHEMES, Key, Scheme
 SECRETS_MAX: Final = 4
 """The limit per webhook. Each secret costs one HMAC of every request, authentic or not."""
 KEY_BYTES_MIN: Final = 16
+ANY_DOCUMENT: Final = "any"
 RETRY_MS: Final = 5_000
 _log = logging.getLogger(__name__)
 
@@ -134,7 +135,19 @@ def _endpoint(table: dict[str, object]) -> Endpoint:
     limit = table.get("body_bytes_max", REQUEST_BODY_BYTES_MAX)
     if not isinstance(limit, int) or not REQUEST_BODY_BYTES_MAX <= limit <= DELIVERY_BYTES_MAX:
         raise ValueError(f"body_bytes_max must be an integer from {REQUEST_BODY_BYTES_MAX} to {DELIVERY_BYTES_MAX}")
-    return Endpoint(scheme, keys, frozenset(_strings(table, "documents") if "documents" in table else ()), limit)
+    return Endpoint(scheme, keys, _documents(table), limit)
+
+
+def _documents(table: dict[str, object]) -> frozenset[str]:
+    """Return the keys that a webhook may reach. They are required, because no scheme signs the URL."""
+    if "documents" not in table:
+        raise ValueError(
+            "documents is missing, so a captured delivery could be sent to another document: list the keys, as in "
+            f'documents = ["main"], or write documents = "{ANY_DOCUMENT}"'
+        )
+    if table["documents"] == ANY_DOCUMENT:
+        return frozenset()
+    return frozenset(_strings(table, "documents"))
 
 
 def _strings(table: dict[str, object], option: str) -> list[str]:

@@ -37,10 +37,12 @@ class VerifiedDelivery(NamedTuple):
 
     id: the same for all redeliveries of an event.
     event: the event type, if the provider sends it outside the body.
+    is_id_signed: whether the signature covers the ID.
     """
 
     id: str
     event: str = ""
+    is_id_signed: bool = True
 
 
 class Scheme(NamedTuple):
@@ -91,8 +93,7 @@ def _stripe(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s:
 
 def _github(keys: Sequence[Key], headers: Mapping[str, str], body: bytes, now_s: float) -> VerifiedDelivery:
     _check_signatures(keys, body, [_header(headers, "x-hub-signature-256")], lambda mac: f"sha256={mac.hex()}")
-    # GitHub does not sign this ID. A hash of the body would be authentic, but would drop distinct events with equal bodies.
-    return VerifiedDelivery(_header(headers, "x-github-delivery"), headers.get("x-github-event", ""))
+    return VerifiedDelivery(_header(headers, "x-github-delivery"), headers.get("x-github-event", ""), is_id_signed=False)
 
 
 SCHEMES: Final = {

@@ -26,6 +26,8 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Generator, Mapping
+from copy import copy
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import Any, Final
 from urllib.parse import quote, unquote_to_bytes
@@ -33,15 +35,10 @@ from urllib.parse import quote, unquote_to_bytes
 import msgspec
 
 from cluster.documents.declaration.routes import ADD, AGGREGATE, BLOB, TOKEN, WATCH
+from cluster.documents.http.bad_request import BadRequest
 from cluster.documents.http.conditions import has_content
-from cluster.documents.http.requests import (
-    REQUEST_BODY_BYTES_MAX,
-    WRITE_METHODS,
-    BadRequest,
-    Request,
-    fields_of,
-    payload_of,
-)
+from cluster.documents.http.multi_dict import MultiDict, grouped, ungrouped
+from cluster.documents.http.requests import REQUEST_BODY_BYTES_MAX, WRITE_METHODS, Request, fields_of, payload_of
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.state.values.blob import is_blob_hash
 from cluster.documents.state.values.media_types import inline_type
@@ -296,10 +293,11 @@ class HttpEdge:
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
         if HOSTED_FILE in scope:
-            request = Request("GET", path or "/", query, shown_headers(headers))
+            request = Request("GET", path or "/", _last_values(query), shown_headers(headers))
             return (yield from hosted_file(scope, space, key, request, headers, has_page=self._has_page(space)))
         if may_be_public(method, path) and self._has_page(space):
-            file: Outcome = yield public_read(space, key, Request("GET", path or "/", query, shown_headers(headers)))
+            request = Request("GET", path or "/", _last_values(query), shown_headers(headers))
+            file: Outcome = yield public_read(space, key, request)
             if isinstance(file, Reply):
                 if path is None:
                     return redirect(raw_path + b"/", scope["query_string"])
@@ -341,6 +339,11 @@ class HttpEdge:
             operation.kind = _SEND
             operation.session = key_of_call(principal, _idempotency_key(headers))
         outcome: Outcome = yield operation
+        if isinstance(outcome, Failure) and outcome.reason == InvalidPayload.reason and _repeated_in(query):
+            # Nodes of release 0.8, and writes to code before bundle format 9, accept only one value per name.
+            operation = copy(operation)
+            operation.payload = payload_of(replace(request, query=_last_values(query)))
+            outcome = yield operation
         if isinstance(outcome, Failure):
             return error_answer((yield from self._visible_failure(outcome, operation)), accept)
         if operation.kind != _READ:
@@ -365,12 +368,12 @@ class HttpEdge:
             return error_answer(NOT_FOUND if outcome.reason in HIDDEN else outcome)
         return answer_of(outcome, headers, reads=False)
 
-    def _consent(self, request: Operation, path: str, query: dict[str, str]) -> Steps:
+    def _consent(self, request: Operation, path: str, query: MultiDict[str]) -> Steps:
         """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.
 
         request: a read, used because it runs the gate first. For a write method, its error lists the methods of the path.
         """
-        request.payload = payload_of(Request("POST", path, query))
+        request.payload = payload_of(Request("POST", path, _last_values(query)))
         outcome: Outcome = yield request
         if not isinstance(outcome, Failure):
             raise UnknownRoute(f"the document has no handler for POST {path}")
@@ -408,7 +411,7 @@ class HttpEdge:
             prove = partial(StreamToken, self._identity, peer, proof)
 
         last = headers.get("last-event-id", "")
-        arguments = query.get("arguments", "")
+        arguments = _one(query, "arguments")
         anonymous_client = scope.get(STRANGER)
         if path is not None and is_query:
             question = _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
@@ -424,7 +427,7 @@ class HttpEdge:
             await self._watches.serve(operation, receive, send, prove, anonymous_client)
         return True
 
-    def _principal(self, scope: Scope, headers: Mapping[str, str], query: dict[str, str], space: str) -> tuple[str, bool]:
+    def _principal(self, scope: Scope, headers: Mapping[str, str], query: MultiDict[str], space: str) -> tuple[str, bool]:
         """Return the principal, and whether it came only from the Referer, as it does for a page's subresources.
 
         Raises Unauthenticated, or PermissionDenied if the token is not valid for this space.
@@ -440,7 +443,10 @@ class HttpEdge:
             caller.check(space)
             return caller.principal, False
 
-        named = whole_name(query.pop(AS)) if AS in query else None
+        named = None
+        if AS in query:
+            named = whole_name(_one(query, AS))
+            del query[AS]
         claimed = {text for text in (_principal_of_header(headers), named) if text is not None}
         if len(claimed) > 1:
             raise Unauthenticated(f"{PRINCIPAL_METADATA} and ?{AS}= name different principals")
@@ -512,24 +518,40 @@ def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
     return space, key, "/" + "/".join(rest) if rest else None
 
 
-def _query(query_string: bytes) -> dict[str, str]:
-    if not query_string:
-        return {}
+def _query(query_string: bytes) -> MultiDict[str]:
     try:
-        return fields_of(query_string)
+        return MultiDict(fields_of(query_string))
     except BadRequest as error:
         raise InvalidRequest(f"invalid query string: {error.args[0]}") from None
 
 
-def _amount(query: Mapping[str, str]) -> int:
+def _one(query: MultiDict[str], name: str, default: str = "") -> str:
+    """Return a parameter that the gateway reads itself. Raises InvalidRequest if it is repeated."""
+    try:
+        value: str = query.get(name, default)
+    except BadRequest:
+        raise InvalidRequest(f"the query has several values for {name!r}: send one") from None
+    return value
+
+
+def _repeated_in(query: MultiDict[str]) -> bool:
+    return any(isinstance(value, list) for value in grouped(query).values())
+
+
+def _last_values(query: MultiDict[str]) -> MultiDict[str]:
+    """Return a query with only the last value of each name."""
+    return MultiDict(dict(ungrouped(grouped(query))).items())
+
+
+def _amount(query: MultiDict[str]) -> int:
     """Parse the amount of an increment. Raises InvalidRequest."""
-    text = query.get("by", "1")
+    text = _one(query, "by", "1")
     if not (text.isascii() and text.isdecimal() and len(text) <= AMOUNT_DIGITS_MAX):
         raise InvalidRequest("?by= must be a non-negative integer")
     return int(text)
 
 
-def _question(space: str, name: str, query: Mapping[str, str], principal: str) -> Operation:
+def _question(space: str, name: str, query: MultiDict[str], principal: str) -> Operation:
     """Build a query for an aggregate, or for a page of one of its indexes, as in `Market/listed?closed=false&limit=20`.
 
     Parameters other than the paging parameters filter on fields. Raises InvalidRequest.
@@ -539,8 +561,8 @@ def _question(space: str, name: str, query: Mapping[str, str], principal: str) -
         operation = Operation(0, Kind.QUERY.value, space, "", principal)
         operation.aggregate = name
         return operation
-    where = {field: value for field, value in query.items() if field not in ABOUT_PAGES}
-    page = {option: value for option, value in query.items() if option in ABOUT_PAGES}
+    where = {field: _one(query, field) for field in query if field not in ABOUT_PAGES}
+    page = {option: _one(query, option) for option in query if option in ABOUT_PAGES}
     return find_operation(space, name, msgspec.json.encode({**page, "where": where}), principal)
 
 
@@ -577,7 +599,7 @@ def _principals_of_referer(headers: Mapping[str, str]) -> set[str]:
     if origin != "http://" or not slash:
         return set()
     try:
-        named = fields_of(rest.partition("?")[2].partition("#")[0].encode("latin-1")).get(AS)
+        named = MultiDict(fields_of(rest.partition("?")[2].partition("#")[0].encode("latin-1"))).get(AS)
     except BadRequest:
         return set()
     return set() if named is None else {whole_name(named)}

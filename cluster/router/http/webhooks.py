@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from cluster.documents.http.multi_dict import MultiDict
 from cluster.documents.http.requests import Request
-from cluster.documents.http.webhooks import TYPE_HEADER, delivery_payload, webhook_sender
+from cluster.documents.http.webhooks import SOURCE_HEADER, TYPE_HEADER, UNSIGNED_SOURCE, delivery_payload, webhook_sender
 from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
@@ -35,11 +36,16 @@ def verified_operation(
     endpoint = secrets.find(document.space, name)
     if endpoint is None:
         raise verification_error("unknown", "this node has no secret for it")
-    id, event = endpoint.scheme.verify(endpoint.keys, headers, body, now_s)
+    delivery = endpoint.scheme.verify(endpoint.keys, headers, body, now_s)
     if endpoint.documents and document.key not in endpoint.documents:
         raise verification_error("document", "its secret is restricted to other documents")
     media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
-    request = Request("POST", WEBHOOK_PATH + name, {}, {TYPE_HEADER: event} if event else {}, body, media_type)
+    attributes = {}
+    if delivery.event:
+        attributes[TYPE_HEADER] = delivery.event
+    if not delivery.is_id_signed:
+        attributes[SOURCE_HEADER] = UNSIGNED_SOURCE
+    request = Request("POST", WEBHOOK_PATH + name, MultiDict(), attributes, body, media_type)
     sender = webhook_sender(document.space, name)
-    payload = delivery_payload(request, id)
+    payload = delivery_payload(request, delivery.id)
     return Operation(0, Kind.SEND.value, *document, sender, HTTP_CHANNEL, payload, key_of_call(sender, b""))

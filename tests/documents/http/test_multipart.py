@@ -36,7 +36,7 @@ def part(parameters="name=a", *headers, content=b"tea"):
     ],
 )
 def test_field_names_and_file_names_are_decoded(parameters, name, filename):
-    assert parts_of(part(parameters) + END) == {name: "tea" if filename is None else (filename, Blob(b"tea"))}
+    assert dict(parts_of(part(parameters) + END)) == {name: "tea" if filename is None else (filename, Blob(b"tea"))}
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_field_names_and_file_names_are_decoded(parameters, name, filename):
     ],
 )
 def test_framing_and_encoding_variants_are_parsed(body, fields):
-    assert parts_of(body) == fields
+    assert dict(parts_of(body)) == fields
 
 
 @pytest.mark.parametrize(
@@ -106,6 +106,6 @@ def test_a_group_of_files_is_a_repeated_name_from_format_5_on():
     files = b"".join(part(f"filename={name}", content=name.encode() * 2) for name in "bc") + END
     group = files.replace(b"--x", b"--y").replace(b"form-data", b"attachment")
     body = part("name=a", "Content-Type: Multipart/Mixed; boundary=y", content=group) + END
-    assert parts_of(body) == {"a": ("c", Blob(b"cc"))}
+    assert dict(parts_of(body)) == {"a": ("c", Blob(b"cc"))}
     assert [answer_to(body, format) for format in (4, 5)] == [group.decode(), "c"]
-    assert parts_of(body.replace(b"name=a", b"name=a; filename=mail")) == {"a": ("mail", Blob(group, "multipart/mixed"))}
+    assert dict(parts_of(body.replace(b"name=a", b"name=a; filename=mail"))) == {"a": ("mail", Blob(group, "multipart/mixed"))}

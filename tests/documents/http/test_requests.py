@@ -424,7 +424,7 @@ def test_forms_are_decoded_strictly(encoded_form: bytes, fields: dict[str, str] 
         with pytest.raises(BadRequest):
             fields_of(encoded_form)
     else:
-        assert fields_of(encoded_form) == fields
+        assert dict(fields_of(encoded_form)) == fields
 
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)

@@ -11,13 +11,13 @@ BODY = '{"id": "evt_1", "text": "café"}'.encode()
 NOW = 1_700_000_000
 
 
-def signed(scheme: str, secret: str, body: bytes = BODY, at: int = NOW) -> dict[str, str]:
+def signed(scheme: str, secret: str, body: bytes = BODY, at: int = NOW, id: str = "evt_1") -> dict[str, str]:
     if scheme == "standard":
-        mac = base64.b64encode(hmac.digest(base64.b64decode(secret[6:]), b"evt_1.%d.%b" % (at, body), "sha256")).decode()
-        return {"webhook-id": "evt_1", "webhook-timestamp": str(at), "webhook-signature": f"v1,AAAA v1,{mac}"}
+        mac = base64.b64encode(hmac.digest(base64.b64decode(secret[6:]), f"{id}.{at}.".encode() + body, "sha256")).decode()
+        return {"webhook-id": id, "webhook-timestamp": str(at), "webhook-signature": f"v1,AAAA v1,{mac}"}
     if scheme == "stripe":
         return {"stripe-signature": f"t={at},v1=00,v1={hmac.digest(secret.encode(), b'%d.%b' % (at, body), 'sha256').hex()}"}
-    return {"x-hub-signature-256": f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}", "x-github-delivery": "evt_1"}
+    return {"x-hub-signature-256": f"sha256={hmac.digest(secret.encode(), body, 'sha256').hex()}", "x-github-delivery": id}
 
 
 def write_secrets(folder: Path, scheme: str, *secrets: str, more: str = "") -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import inspect
 import logging
+import time
 import traceback
 from pathlib import Path
 
@@ -50,10 +51,10 @@ def test_only_authentic_deliveries_pass(tmp_path: Path, scheme: str) -> None:
     assert verdicts == [late, "evt_1", "evt_1", late]
 
 
-def test_only_the_id_and_the_event_type_are_forwarded(tmp_path: Path) -> None:
+def test_only_the_id_its_source_and_the_event_type_are_forwarded(tmp_path: Path) -> None:
     headers = signed("github", OLD) | {"x-github-event": "push", "ce-id": "other", "prefer": "unsigned"}
     operation = verified_operation(WebhookSecrets(write_secrets(tmp_path, "github", OLD)), MAIN, "payments", headers, BODY, NOW)
-    assert decode_request(operation.payload).headers == {"ce-id": "evt_1", "ce-type": "push"}
+    assert decode_request(operation.payload).headers == {"ce-id": "evt_1", "ce-source": "github", "ce-type": "push"}
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"id": 1}', b'{"id": ""}', b"\xff"])
@@ -94,6 +95,8 @@ def test_errors_name_the_cause_but_not_the_secret(tmp_path: Path, text: str, cau
         ("[a.b]\nscheme = 'github'\nsecrets = '%s'", "list of strings"),
         ("[a.b]\nscheme = 'github'\nsecrets = ['%s', '']", "at least 16 bytes"),
         ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\ndocuments = []", "documents must be"),
+        ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\ndocuments = 'main'", "documents must be"),
+        *[(f"[a.b]\nscheme = '{scheme}'\nsecrets = ['%s']", "documents is missing") for scheme in SCHEMES],
         ("[a.b]\nscheme = 'github'\nsecrets = ['%s']\nbody_bytes_max = 1048577", "body_bytes_max must be"),
         ("[a.b]\nscheme = 'standard'\nsecrets = ['%s!']", "base64"),
         ("[a.b]\nscheme = 'standard'\nsecrets = ['%s', 'whpk_AAAA']", "base64"),
@@ -179,3 +182,14 @@ def test_a_rejected_delivery_is_audited_with_its_address(caplog: pytest.LogCaptu
 
     assert attempt(next, steps) == "UNAUTHENTICATED"
     assert read_audit_log(caplog) == [{"address": "127.0.0.1", "method": "webhook", "outcome": "UNAUTHENTICATED unknown"}]
+
+
+@pytest.mark.parametrize(("scheme", "runs"), [("github", 2), ("standard", 3)])
+async def test_a_body_runs_again_only_under_a_new_id_that_is_signed(tmp_path: Path, scheme: str, runs: int) -> None:
+    async with browsing(webhooks=WebhookSecrets(write_secrets(tmp_path, scheme, OLD))) as browser:
+        browser.backend.deploy("payee", inspect.getsource(payee))
+        for id, body in (("a", BODY), ("b", BODY), ("c", BODY + b" "), ("a", BODY + b"  ")):
+            headers = signed(scheme, OLD, body, int(time.time()), id) | {"ce-source": "other", "x-github-event": id}
+            assert (await browser.post("/payee/main/-webhook/payments", body, headers)).status == 204
+        payments = browser.backend.node.document(MAIN).instance
+        assert len(payments.state()["ran"]) == runs

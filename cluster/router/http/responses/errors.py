@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster import errors
-from cluster.documents.http.requests import BadRequest
+from cluster.documents.http.bad_request import BadRequest
 from cluster.foundation.session.operations import Failure
 from cluster.router.http.responses.error_pages import MEDIA_TYPE, POLICY, error_page
 

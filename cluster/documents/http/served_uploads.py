@@ -1,0 +1,30 @@
+"""Keeps a browser from running an uploaded file that a GET handler returns.
+
+In `Response(file.data, media_type=file.media_type)`, the uploader chooses both the content and the type of a page on the
+space's origin.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Container
+from typing import Final
+
+from cluster.documents import canonical_json
+from cluster.documents.http.requests import body_of
+
+_PAGE: Final = re.compile("html|xml|xsl|multipart", re.IGNORECASE)
+"""Part of every media type that a browser opens as a page with scripts, also if it is one of several in a header."""
+
+
+def with_safe_disposition(response: bytes, uploads: Container[str]) -> bytes:
+    """Turn a response into a download if it would show an upload as a page, unless its handler chose a disposition.
+
+    uploads: the hashes of the document's blobs.
+    """
+    plain = canonical_json.decode(response)
+    if not _PAGE.search(plain.get("media_type", "")) or hashlib.sha256(body_of(plain)).hexdigest() not in uploads:
+        return response
+    plain.setdefault("headers", {}).setdefault("content-disposition", "attachment")
+    return canonical_json.encode(plain)
