@@ -109,8 +109,8 @@ def test_an_older_tab_cannot_restore_a_role(org):
 def test_users_create_no_organizations_and_strangers_no_tickets(desk, org):
     with pytest.raises(Refused):
         org.beside(desk.Organization, key="other", by=ANN, **SETTINGS)
-    for who, key in (("eve@acme", "acme"), (CLEO, "missing")):
-        with pytest.raises(Refused):
+    for who, key, error in (("eve@acme", "acme", Refused), (CLEO, "missing", PermissionDenied)):
+        with pytest.raises(error):
             org.beside(desk.Ticket, key="spam", by=who, org=key, text="spam")
 
 

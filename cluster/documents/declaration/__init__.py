@@ -10,7 +10,6 @@ scopes.py          resolves the policy of a scoped index to its space
 links.py           subscriptions to the exports of other documents
 roles.py           the policies that a class takes from other documents
 link_uses.py       the links and roles that each operation and export can read
-deciders.py        the spaces whose documents decide on access to a class
 reachability.py    the definitions that a function can reach
 aggregates.py      queries that combine the exports of all documents of a class
 overrides.py       detects overrides of fields that expose more than they appear to

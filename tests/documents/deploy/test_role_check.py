@@ -93,8 +93,8 @@ def deploy(header, body):
             "await ctx.send(Ticket.note, 'a')\nif self.is_agent(ctx.sender):\n    await ctx.sleep(SOON)",
             "remind -> is_agent",
         ),
-        (FLOW, "await ctx.sleep(SOON)\nself.notes = ''\nself.is_agent(ctx.sender)", "remind -> is_agent"),
-        (FLOW, "while self.org:\n    await ctx.until(ctx.now)\n    self.is_agent(ctx.sender)", "remind -> is_agent"),
+        (FLOW, "await ctx.sleep(SOON)\nself.notes = ''\nassert self.is_agent(ctx.sender)", "remind -> is_agent"),
+        (FLOW, "while self.org:\n    await ctx.until(ctx.now)\n    assert self.is_agent(ctx.sender)", "remind -> is_agent"),
     ],
 )
 def test_the_finding_names_the_place_and_the_calls(header, body, path):
@@ -109,7 +109,7 @@ def test_the_finding_names_the_place_and_the_calls(header, body, path):
         (ALARM, "ctx.emit(Rang(), to=self.is_agent)"),
         (ALARM, "ctx.send(Ticket.note, 'other')"),
         (ALARM, "ctx.cancel(self.ring)"),
-        (ALARM, "Card().is_agent(ctx.sender)"),
+        (ALARM, "assert Card().is_agent(ctx.sender)"),
         (ALARM, "self.ring(ctx)"),
         (FLOW, "await self.review(ctx)"),
         (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nself.check(ctx.sender)"),
@@ -134,7 +134,7 @@ class Cards(Aggregate, source=Ticket.card):
 
 
 def test_every_decorator_is_classified():
-    kinds = set(re.findall(r'Mark\("([a-z-]+)"', inspect.getsource(document)))
+    kinds = set(re.findall(r'(?:Mark\(|_marked\(\w+, )"([a-z-]+)"', inspect.getsource(document)))
     assert kinds == {entry.mark for entry in ENTRY_POINTS.values()} - {""}
 
 

@@ -24,7 +24,6 @@ ineffective.py        rejects tests whose outcome is constant, and checks whose 
 dropped_policies.py   rejects a second decorator or an override that omits `allow=` or `to=`
 misplaced.py          rejects decorators and policies that nothing applies
 input_check.py        rejects classes of input whose constructor would not run
-negated_links.py      rejects gates and policies that admit because a link is empty
 viewer_check.py       rejects view parameters that look like the viewer but are chosen by the caller
 wider_access.py       the effects of a deployment that need consent
 """

@@ -1,5 +1,6 @@
-"""Rejects the uses of another document's policy that never have a verdict.
+"""Rejects decisions on access that lack the verdict or the value of another document.
 
-entry_points.py  the ways in which author code is called, and whose verdicts each has
-calls.py         follows the calls from the entry points without verdicts to a role
+entry_points.py   the ways in which author code is called, and whose verdicts each has
+calls.py          follows the calls from the entry points without verdicts to a role
+negated_links.py  finds the gates and policies that admit because a link is empty
 """

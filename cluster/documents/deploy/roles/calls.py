@@ -14,9 +14,9 @@ from typing import Final
 
 from cluster.documents.api.document import marks_of
 from cluster.documents.api.roles import role_of
-from cluster.documents.declaration.deciders import policies_asked
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.reachability import Reachability
+from cluster.documents.declaration.roles import policies_asked
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.typescript_terms import spelt
 from cluster.documents.deploy.roles.entry_points import ASKED_POLICY, ENTRY_POINTS, RESUMED_FLOW, Unattended
