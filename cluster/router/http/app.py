@@ -467,7 +467,7 @@ class HttpEdge:
             outcome: Outcome = yield read
             if isinstance(outcome, Failure) and (outcome.reason in HIDDEN or failure.reason == UnknownRoute.reason):
                 failure = outcome
-        if failure.details.get("by") == "allow":
+        if failure.details.get("by") in ("allow", "verdict"):
             return failure  # the gate admitted the caller, who may know that the document exists
         if failure.reason in HIDDEN or (failure.reason == UnknownRoute.reason and not failure.details.get("allow")):
             return NOT_FOUND
