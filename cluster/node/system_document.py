@@ -113,7 +113,7 @@ class SystemDocumentClient:
         """Wait until this node's metadata includes all changes committed so far. Raises ClusterError, without side effects."""
         operation = Operation(1, Kind.READ, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR))
         try:
-            reply = await send_until_answered(self._ask, operation, keyed=False)
+            reply = await send_until_answered(self._ask, operation, also_retry=UnknownDocument.reason, keyed=False)
             await self.wait_for_version(msgspec.json.decode(reply.payload)["version"])
         except (OutcomeUnknown, Unavailable) as error:
             raise Unavailable(f"cannot fetch the latest cluster metadata: {error.message}", retry_after_ms=1000) from None
