@@ -198,7 +198,21 @@ def test_view_arguments_are_validated(till):
         with pytest.raises(Exception, match="not 13"):
             read({"quote": {"price": {"amount": 13}}})
     assert till.errors == []
-    assert "quote" in ann.view({"quote": {"price": {"amount": 16}}})["-errors"]
+    with pytest.raises(HandlerFailed):
+        ann.view({"quote": {"price": {"amount": 16}}})
+    assert "ZeroDivisionError" in till.errors[0]
+
+
+def test_the_hooks_of_presence_and_arguments_leave_a_paused_command_intact(till):
+    instance = till._instance()
+    journal = instance._journal
+    journal.begin(index=2)
+    seen = instance.raw("seen")
+    instance.presence.presented(b'{"amount":2}')
+    with pytest.raises(HandlerFailed):
+        instance.arguments(b'{"quote":{"price":{"amount":16}}}')
+    seen.append(1)
+    assert journal.commit().writes
 
 
 def test_presence_is_validated(till):

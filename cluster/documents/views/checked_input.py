@@ -1,6 +1,7 @@
 """Runs the hooks of the records in input that no command receives: view arguments and presence values.
 
-Invariant: hooks run like a view, metered and without access to the state, and only for a viewer that the gate has admitted.
+Invariant: hooks are metered, and run only for a viewer that the gate has admitted. They touch neither the state nor its
+journal, because such input also arrives while a command is paused.
 """
 
 from __future__ import annotations
@@ -16,8 +17,7 @@ from cluster.documents.runtime import refusal_of
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Refused, StateType
 from cluster.documents.state.input_hooks import hooked_records
-from cluster.documents.verdicts import NO_CALLER
-from cluster.errors import ClusterError, HandlerFailed, InvalidArguments, InvalidPayload
+from cluster.errors import ClusterError, InvalidArguments
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import View
@@ -29,31 +29,23 @@ HOOK_STEPS_MAX: Final = 10_000
 
 
 def check_view_arguments(evaluator: Evaluator, views: Iterable[View], arguments: Arguments) -> None:
-    """Raise InvalidArguments or HandlerRefused if a hook rejects an argument.
+    """Raise InvalidArguments, HandlerRefused or HandlerFailed unless the hooks accept the arguments.
 
-    The arguments stay as they were sent. A view decodes and validates them whenever it runs, and so reports any other failure.
+    The arguments stay as they were sent, because a view decodes and validates them whenever it runs.
     """
     for view in views:
         given = arguments.of(view.name)
         for one in view.parameters:
             if one.name in given and hooked_records(one.type):
                 invalid = partial(InvalidArguments, view=view.name, argument=one.name)
-                _attempt(evaluator, f"{view.name}.{one.name}", one.type, given[one.name], invalid)
+                after_hooks(evaluator, f"{view.name}.{one.name}", one.type, given[one.name], invalid)
 
 
-def checked_presence(evaluator: Evaluator, name: str, kind: StateType, value: bytes) -> bytes:
-    """Return a canonical presence value as its hooks leave it. Raises InvalidPayload, HandlerRefused or HandlerFailed."""
-    checked, error = _attempt(evaluator, name, kind, canonical_json.decode(value), InvalidPayload)
-    if error is not None:
-        error_id = evaluator.record_failure(f"input {name}", error, HOOK_STEPS_MAX)
-        raise HandlerFailed("the document's code failed", error_id=error_id)
-    return checked
+def after_hooks(evaluator: Evaluator, name: str, kind: StateType, given: Any, invalid: Callable[[str], ClusterError]) -> bytes:
+    """Return the JSON of a value as its hooks leave it. Raises HandlerRefused or HandlerFailed.
 
-
-def _attempt(
-    evaluator: Evaluator, name: str, kind: StateType, given: Any, invalid: Callable[[str], ClusterError]
-) -> tuple[bytes, BaseException | None]:
-    """Return the JSON of a value after its hooks, or the error of a hook that failed. Raises if a hook rejects the value."""
+    invalid: builds the error to raise for a value that a hook rejects.
+    """
 
     def check() -> bytes | Callable[[], ClusterError]:
         value = kind.from_json(given)
@@ -66,9 +58,7 @@ def _attempt(
         charge_traversal(value)
         return canonical_json.encode(kind.to_json(value))
 
-    result, _, error = evaluator.attempt(f"input {name}", check, NO_CALLER, HOOK_STEPS_MAX)
-    if error is not None:
-        return b"", error
+    result = evaluator.run_detached(f"input {name}", check, HOOK_STEPS_MAX)
     if isinstance(result, bytes):
-        return result, None
+        return result
     raise result()
