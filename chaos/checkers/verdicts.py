@@ -18,11 +18,10 @@ import msgspec
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from chaos.plans.faults import ClockSlew, DiskStalls, LeaderCut, LeaderPause, LongStep, Pause
+from chaos.plans.faults import ClockSlew, LeaderCut, LeaderPause, Pause
 from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.model.link_freshness import GRACE_MS
 from cluster.shard.proposals.roles.task import RoleTask
 
 if TYPE_CHECKING:
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
 
 ORGS: Final = "orgs"
 TICKETS: Final = "cases"
+BOUND_MS: Final = 1_000.0
 _REQUESTED: Final = frozenset((CommandKind.CREATE, CommandKind.SEND, CommandKind.ANSWER))
 
 
@@ -62,13 +62,16 @@ class Verdicts(Checker):
 
     @property
     def bound_ms(self) -> float:
-        """The grace period, plus the election timeout that detects a partition, plus the longest round trip.
+        """One second on the slowest clock, unless heartbeats are rare or round trips are long.
 
-        Nodes measure the first two on their own clocks, and look for silent peers once per heartbeat.
+        Before an upgrade is finished, nodes have no leases, and must first detect a partition.
         """
         scenario = self.world.scenario
-        timers_ms = GRACE_MS + scenario.limits.election_timeout_ms + scenario.limits.heartbeat_ms
-        return timers_ms / _slowest_rate(scenario) + 2 * self._delay_ms
+        limits = scenario.limits
+        round_trip_ms = 2 * self._delay_ms
+        if scenario.restamps:
+            return (BOUND_MS + limits.election_timeout_ms + limits.heartbeat_ms) / _slowest_rate(scenario) + round_trip_ms
+        return max(BOUND_MS, 4 * limits.heartbeat_ms + 2 * round_trip_ms) / _slowest_rate(scenario)
 
     def turned(self, node: SimulatedNode) -> None:
         links = self.world.network.links
@@ -109,26 +112,26 @@ class Verdicts(Checker):
         ends_ms = [roster.replaced_ms for roster in self._rosters[org] if who in roster.agents]
         if not ends_ms:
             raise Violation("verdicts", f"{who} {what}, but was never an agent of {org}")
-        late_ms = since_ms - max(ends_ms) - self._blocked_ms(max(ends_ms), since_ms)
+        late_ms = since_ms - max(ends_ms) - self._paused_ms(max(ends_ms), since_ms)
         if late_ms > self.bound_ms:
             raise Violation(
                 "verdicts",
                 f"{who} {what} at least {late_ms:.0f} ms after her removal from {org} was acknowledged, "
-                f"not counting blocked time, but the bound is {self.bound_ms:.0f} ms",
+                f"not counting paused time, but the bound is {self.bound_ms:.0f} ms",
             )
         self.world.marks["verdicts_admitted"] += 1
-        if late_ms > GRACE_MS / 2:
+        if late_ms > BOUND_MS / 2:
             self.world.marks["verdicts_in_grace"] += 1
 
-    def _blocked_ms(self, from_ms: float, until_ms: float) -> float:
-        """The most time that one node was blocked in a period. A leader starts the grace period only when it runs again."""
+    def _paused_ms(self, from_ms: float, until_ms: float) -> float:
+        """The most time that one process was paused in a period. It may finish a turn with the clock that it read before."""
         world = self.world
-        blocked_ms: defaultdict[str | int, float] = defaultdict(float)
+        paused_ms: defaultdict[str | int, float] = defaultdict(float)
         for fault in world.scenario.faults:
-            if isinstance(fault, LongStep | Pause | DiskStalls | LeaderPause):
+            if isinstance(fault, Pause | LeaderPause):
                 overlap_ms = min(until_ms, world.safety_ms(fault.end_ms)) - max(from_ms, world.safety_ms(fault.start_ms))
-                blocked_ms[fault.shard if isinstance(fault, LeaderPause) else fault.node] += max(0.0, overlap_ms)
-        return max(blocked_ms.values(), default=0.0)
+                paused_ms[fault.shard if isinstance(fault, LeaderPause) else fault.node] += max(0.0, overlap_ms)
+        return max(paused_ms.values(), default=0.0)
 
     def denied(self, who: str, what: str) -> None:
         """Check a denial. An agent whom every roster lists may find a ticket unavailable, but is never denied."""

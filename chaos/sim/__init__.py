@@ -81,6 +81,7 @@ Clients and operators:
     guests.py               guests who play and are adopted
     scopes.py               a team that dismisses the agents who watch its scoped index
     help_desk.py            agents who come and go, and tickets that use the policy of their organization
+    slow_views.py           leads who watch slow views of those organizations
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space, imports it into another and restores it
     operator_client.py      operator requests with known expected responses

@@ -16,7 +16,7 @@ from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS, ROLE_MARKS
 from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
-from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused, draw_revocations
+from chaos.sim.focused.draw import FOCUSED_MARKS, draw_focused, draw_revocations, draw_slow_revocations
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance, draw_travel
 from chaos.sim.pauses import sometimes_with_pauses
 from chaos.sim.privacy.draw import draw_privacy
@@ -91,6 +91,7 @@ ROUTINES = {
     "shard-growth": Suite(draw_growth, "--episode shard-growth", ("shards_divided",)),
     "moving-clients": Suite(draw_travel, "--episode moving-clients", ("clients_followed",)),
     "revocations": Suite(draw_revocations, "--episode revocations", tuple(ROLE_MARKS)),
+    "slow-revocations": Suite(draw_slow_revocations, "--episode slow-revocations", tuple(ROLE_MARKS)),
 }
 """The episodes that are not disasters."""
 

@@ -22,6 +22,7 @@ from chaos.checkers.violation import Violation
 from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import SessionClient
 from chaos.sim.operator import OperatorTask
+from chaos.sim.slow_views import LEADS, PLODDERS, Bystander
 from cluster.documents.state import apply_patch
 from cluster.errors import AskClosed, DocumentExists, HandlerRefused, PermissionDenied
 from cluster.foundation.session.client_events import (
@@ -50,6 +51,7 @@ TEMPS: Final = ("temp0@sim", "temp1@sim")
 """The agents who are appointed and removed."""
 FIRST_NUMBER: Final = 800
 """The first client number of the agents."""
+FIRST_BYSTANDER: Final = 810
 UPDATE_EVERY_MS: Final = 150.0
 ACT_EVERY_MS: Final = 90.0
 ASK_EVERY_MS: Final = 700.0
@@ -174,10 +176,12 @@ class HelpDesk(Observer):
         self._source = world.streams.named("help desk")
         self._numbers = count(1)
         self._agents: list[_Agent] = []
+        self._bystanders: list[Bystander] = []
         self._rosters: dict[str, frozenset[str]] = {}
         self._tickets: dict[str, _Ticket] = {}
         self._waiting = 0
         """The number of answers and commands of the manager that have no reply."""
+        self.has_begun = False
         self._is_closed = False
 
     def open(self) -> None:
@@ -186,7 +190,7 @@ class HelpDesk(Observer):
         self._separate_leaders()
         orgs = [self._key_in(ORGS, shard, "org") for shard in (1, 2)]
         for org in orgs:
-            self._command(Kind.CREATE, ORGS, org, "", {})
+            self._command(Kind.CREATE, ORGS, org, "", {"scans": world.scenario.slow_views})
         first = self._source.randrange(2)
         for number, is_open in enumerate((False, True, self._source.random() < 0.5)):
             side = (first + number) % 2
@@ -195,14 +199,26 @@ class HelpDesk(Observer):
             self._command(Kind.CREATE, TICKETS, key, "", {"org": orgs[side], "is_open": is_open})
         self._await_replies()
         for org in orgs:
-            self._employ(org, frozenset((VETERAN, *TEMPS)))
+            self._employ(org, frozenset((VETERAN, *TEMPS, *PLODDERS)))
         self._await_replies()
+
+        if world.scenario.slow_views:
+            self._add_bystanders(LEADS, ORGS, orgs)
+            self._add_bystanders(PLODDERS, TICKETS, list(self._tickets))
 
         self._agents = [_Agent(world, number, who) for number, who in enumerate((VETERAN, STRANGER, *TEMPS))]
         for agent in self._agents:
             agent.start()
             for key in self._tickets:
                 agent.open_page(key)
+
+    def _add_bystanders(self, principals: tuple[str, ...], space: str, keys: list[str]) -> None:
+        for who in principals:
+            bystander = Bystander(self.world, FIRST_BYSTANDER + len(self._bystanders), who)
+            self._bystanders.append(bystander)
+            bystander.start()
+            for key in keys:
+                bystander.watch(space, key)
 
     def _separate_leaders(self) -> None:
         """Try to give the two shards different leaders, because no partition comes between the shards of one node."""
@@ -220,6 +236,7 @@ class HelpDesk(Observer):
             raise Violation("liveness", f"the help desk did not open within {SETUP_MS:.0f} ms")
 
     def begin(self) -> None:
+        self.has_begun = True
         source = self._source
         self._repeat(self._update, UPDATE_EVERY_MS)
         self._repeat(self._act, ACT_EVERY_MS)
@@ -363,6 +380,8 @@ class HelpDesk(Observer):
 
     def _close(self) -> None:
         self._is_closed = True
+        for bystander in self._bystanders:
+            bystander.leave()
         for agent in self._agents:
             for key in self._tickets:
                 agent.close_page(key)

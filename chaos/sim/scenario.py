@@ -229,6 +229,7 @@ class Scenario:
     restamps: whether an operator finishes the upgrade from an earlier release (`chaos.sim.restamps`).
     renames: whether an operator renames fields and rolls that back (`chaos.sim.renames`).
     help_desk: whether tickets use the policies of organizations (`chaos.sim.help_desk`).
+    slow_views: whether the code of those organizations is slow (`chaos.sim.slow_views`).
     transfers: whether an operator exports a space and imports it (`chaos.sim.transfers`).
     placement: events for the placement controller.
     story: a membership scenario, in which machines join, leave or die.
@@ -287,6 +288,7 @@ class Scenario:
     renames: bool = False
     restamps: bool = False
     help_desk: bool = False
+    slow_views: bool = False
     flooded: bool = False
     broken_lanes: bool = False
     path_faults: bool = False

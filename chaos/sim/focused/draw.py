@@ -134,6 +134,13 @@ def draw_revocations(seed: int) -> Scenario:
     return replace(scenario, faults=tuple(sorted(drawn, key=lambda fault: fault.start_ms)))
 
 
+def draw_slow_revocations(seed: int) -> Scenario:
+    """Draw a help desk whose organizations have slow views. Half of the seeds have no fault, and half have pauses."""
+    source = Streams(seed).named("slow views/whether")
+    scenario = replace(draw_revocations(seed), slow_views=True, pauses=source.random() < 0.5)
+    return scenario if source.random() < 0.5 else replace(scenario, faults=())
+
+
 def draw_steady(seed: int) -> Scenario:
     """Draw only what all focused scenarios have in common: a small cluster under steady writes. It has no branches."""
     streams = Streams(seed)
