@@ -242,10 +242,11 @@ class HelpDesk(Observer):
         self._repeat(self._act, ACT_EVERY_MS)
         self._repeat(self._ask, ASK_EVERY_MS)
         self._repeat(self._move, source.choice((500.0, SAFETY_MS)))
+        latest_ms = 50.0 if self.world.scenario.slow_views else SAFETY_MS / 3  # a later write would wait for the views
         for org in self._rosters:
             # The second agent stays away for longer than the bound. The first may also come and go within it.
             self._repeat(partial(self._toggle, org, TEMPS[0]), source.choice((300.0, 2_000.0)))
-            self.world.after(source.uniform(0.0, SAFETY_MS / 3), "step", partial(self._toggle, org, TEMPS[1]))
+            self.world.after(source.uniform(0.0, latest_ms), "step", partial(self._toggle, org, TEMPS[1]))
 
     def _repeat(self, step: Callable[[], None], mean_ms: float) -> None:
         at_ms = 0.0

@@ -25,7 +25,7 @@ LEADS: Final = tuple(f"lead{number}@sim" for number in range(6))
 PLODDERS: Final = tuple(f"plodder{number}@sim" for number in range(10))
 """Agents who only keep their pages open, and on whom a policy may be slow to decide."""
 VIEW_COSTS_MS: Final = (60.0, 120.0, 240.0)
-POLICY_COSTS_MS: Final = (0.0, 0.0, 100.0, 250.0)
+POLICY_COSTS_MS: Final = (0.0, 100.0, 250.0)
 
 
 class Bystander(SessionClient):

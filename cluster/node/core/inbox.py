@@ -72,6 +72,7 @@ from cluster.shard.messages.files import (
     PartRequest,
 )
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
+from cluster.shard.messages.leases import LeaseReply, LeaseRequest
 from cluster.shard.messages.placement import OrderItem, ReportItem
 from cluster.shard.messages.ready import (
     AbsentItem,
@@ -110,7 +111,7 @@ from cluster.shard.storage.keys import EPOCH_MAX
 _KINDS = frozenset(Kind)
 
 
-_USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
+_USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem, LeaseRequest, LeaseReply))
 """Item types that affect only replicas and client streams, and so do not wake background tasks."""
 
 
@@ -229,6 +230,9 @@ class Inbox:
             GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
             CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
             ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
+            LeaseRequest: DispatchEntry(streams.leases.on_request, PEER, identified=True),
+            # No check: its numbers can only shorten a lease, or are compared with the current time.
+            LeaseReply: DispatchEntry(streams.leases.on_reply, NODE, identified=True),
             PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
             ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
             ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),

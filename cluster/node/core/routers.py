@@ -24,6 +24,7 @@ from cluster.node.core.outbox import Outbox
 from cluster.node.core.paths import Paths
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.liveness import Heartbeat, HeartbeatReply
+from cluster.shard.messages.leases import LeaseRequest
 from cluster.shard.messages.ready import (
     BundleRequest,
     CloseItem,
@@ -38,7 +39,7 @@ from cluster.shard.model.entries import ADDERS, FILES, NOBODY
 from cluster.shard.reads.subscribers import caller_of
 
 ROUTER_ITEMS: Final = frozenset(
-    (ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest, PaddingItem)
+    (ForwardItem, GrantItem, CloseItem, ResetItem, LeaseRequest, ReachRequest, MetadataRequest, BundleRequest, PaddingItem)
 )
 """The only items that a member accepts from a router."""
 REFRESH_ISSUER: Final = "RefreshIssuer"

@@ -4,6 +4,7 @@ ready.py       the output of one turn of a node, and the messages about shards a
 files.py       messages about large files
 placement.py   reports to the placement controller, and its orders
 halts.py       messages about a command that has halted a replica or parked a document
+leases.py      messages that renew the leases of links and permits
 copies.py      messages about retired copies
 divergence.py  messages about documents whose replicas have diverged
 """

@@ -18,6 +18,7 @@ from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryCh
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem
 from cluster.shard.messages.files import FileItem, PartReply
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
+from cluster.shard.messages.leases import LeaseItem
 from cluster.shard.messages.placement import PlacementItem
 from cluster.shard.storage.engine import Batch
 
@@ -393,7 +394,7 @@ StreamItem = ForwardItem | AnswerItem | GrantItem | CloseItem | ResetItem
 CodeItem = CompileRequest | CompiledItem
 ReachItem = ReachRequest | ReachReply
 HaltItem = HaltQuery | HaltReply | AbortQuery | AbortReply
-NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem
+NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem | LeaseItem
 RaftLaneItem = (
     RaftItem | AppliedItem | HealedItem | LogShortItem | StreamItem | MemberItem | PullItem | NodeItem | RetiredHistoryPull
 )

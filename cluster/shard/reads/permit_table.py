@@ -1,9 +1,10 @@
 """The subscriber's side of permits, for scoped queries (`node.core.clients.permits`) and roles (`shard.proposals.roles`).
 
 A permit is a subscription to one principal's result of a policy, at the leader of the policy's document (`subscribers`). The
-leader sends its decision at once and whenever it changes, so a decided permit has no timer and causes no message.
+leader sends its decision at once and whenever it changes, so a decided permit has no timer and no messages of its own.
 
-Invariant: a permit is granted only while its subscription is uninterrupted, and the last decision admitted the caller.
+Invariant: a permit is decided only while its subscription is uninterrupted, and its lease has not lapsed
+(`cluster.node.core.clients.leases`).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.ids import Name
 from cluster.shard.model.entries import SUBSCRIBER
-from cluster.shard.reads.subscribers import SubscribeOrder
+from cluster.shard.reads.subscribers import LeaseNotice, SubscribeOrder
 
 PERMITS_MAX: Final = 32_768
 PERMITS_OF_ONE_MAX: Final = 1_024
@@ -38,6 +39,8 @@ class Subscription:
 
     failure: None while the permit is granted, `DENIED`, or why it is undecided.
     decision: the last decision. It is current only while `failure` is None or `DENIED`.
+    is_in_sync: whether the source's last word was a decision without doubt.
+    has_lapsed: whether its lease has lapsed, so that `decision` is too old even for a grace period.
     has_ended: whether the subscription has failed. After other interruptions, it resumes by itself.
     """
 
@@ -46,6 +49,8 @@ class Subscription:
     id: int = field(default=0, init=False)
     failure: Failure | None = field(default=_UNDECIDED, init=False)
     decision: Verdict = field(default=ABSTAINED, init=False)
+    is_in_sync: bool = field(default=False, init=False)
+    has_lapsed: bool = field(default=False, init=False)
     has_ended: bool = field(default=False, init=False)
 
     def operation(self, kind: Kind) -> Operation:
@@ -78,14 +83,19 @@ class PermitTable(Generic[P]):
     def is_full(self) -> bool:
         return len(self._open) >= PERMITS_MAX
 
+    def is_full_for(self, caller: str) -> bool:
+        """Return whether a principal has reached its own limit."""
+        return self._held[caller] >= PERMITS_OF_ONE_MAX
+
     def add(self, permit: P) -> None:
         """Add a permit under a new ID. Raises Overloaded."""
-        if self.is_full or self._held[permit.order.caller] >= PERMITS_OF_ONE_MAX:
+        if self.is_full or self.is_full_for(permit.order.caller):
             message = f"at most {PERMITS_MAX} permits of documents can be in use, and {PERMITS_OF_ONE_MAX} per principal"
             raise Overloaded(message, retry_after_ms=1_000)
         self._last_id += 1
         permit.id = self._last_id
         permit.has_ended = False
+        permit.has_lapsed = False
         self._open[permit.id] = permit
         self._held[permit.order.caller] += 1
 
@@ -125,19 +135,26 @@ class PermitTable(Generic[P]):
     def _handle(self, permit: P, event: Reply | Delta, now_ms: float) -> None:
         if event.failure is not None:  # a retryable failure may redirect the client to another gateway
             permit.has_ended = True
+            permit.has_lapsed = True
+            permit.is_in_sync = False
             failure = event.failure if event.failure.retryable else _UNDECIDED
             self._suspend(permit, failure, now_ms)
             return
 
-        decision = None
-        if isinstance(event, Delta) and event.body:  # see `subscribers.interruption`
-            decision = decode_update(event.body)
-        if decision is None or decision.doubt:
-            self._suspend(permit, _UNDECIDED, now_ms)
-        else:
-            permit.failure = None if decision.present else DENIED
-            permit.decision = ABSTAINED if decision.abstains is True else decision.present
+        if isinstance(event, LeaseNotice):
+            permit.has_lapsed = event.has_lapsed
+        elif isinstance(event, Delta) and event.body:
+            update = decode_update(event.body)
+            permit.is_in_sync = not update.doubt
+            permit.decision = ABSTAINED if update.abstains is True else update.present
+        else:  # see `subscribers.interruption`
+            permit.is_in_sync = False
+
+        if permit.is_in_sync and not permit.has_lapsed:
+            permit.failure = None if permit.decision is True else DENIED
             self.waiting.pop(permit, None)
+        else:
+            self._suspend(permit, _UNDECIDED, now_ms)
 
     def _suspend(self, permit: P, failure: Failure, now_ms: float) -> None:
         permit.failure = failure

@@ -22,6 +22,7 @@ from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import link_guard, links
 from cluster.shard.proposals.link_guard import LinkGuard, await_links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, PAUSE_MS, PAUSE_MS_MAX, STUCK_MS, Links, pause_after
+from cluster.shard.reads.subscribers import lease_notice
 from cluster.shard.reads.waiting_watches import WaitingWatches
 from tests.shard.proposals.documents import ONE, Documents, make_operation, take_failures
 
@@ -162,12 +163,33 @@ def test_a_copy_goes_stale_while_its_watch_is_interrupted(event, sent):
     leader.run(LATER_MS - 1)
     assert (leader.sent, leader.run(1), closed + leader.sent) == ([], [], sent)
 
-    assert leader.freshness_after(GRACE_MS - LATER_MS - 1) == Freshness.CURRENT
+    has_lease = not sent
+    assert leader.freshness_after(GRACE_MS - LATER_MS - 1) == (Freshness.CURRENT if has_lease else Freshness.STALE)
     assert (leader.freshness_after(1), leader.ended) == (Freshness.STALE, [(A, True)])
 
     delta = leader.receive("x")
     assert (leader.run(), leader.freshness.of(A, CARDS)) == ([], Freshness.CURRENT), "the document has that value"
     assert leader.links.grants[-1] == (leader.watches["x"], delta.credit_bytes)
+
+
+def test_a_copy_is_stale_until_its_lease_is_restored_and_its_update_is_stored():
+    leader = Leader()
+    leader.follow("a", "x")
+
+    def notify(has_lapsed):
+        leader.links.on_responses([lease_notice(leader.watches["x"], has_lapsed=has_lapsed)], leader.now_ms)
+        return leader.freshness.of(A, CARDS)
+
+    assert [notify(True), notify(False), notify(True)] == [Freshness.STALE, Freshness.CURRENT, Freshness.STALE]
+    leader.receive("x", 2)
+    leader.apply(leader.run())
+    assert (leader.freshness.of(A, CARDS), leader.ended) == (Freshness.STALE, [(A, True)])
+
+    leader.receive("x", 3)
+    commands = leader.run()
+    assert notify(False) == Freshness.STALE
+    leader.apply(commands)
+    assert leader.freshness.of(A, CARDS) == Freshness.CURRENT
 
 
 def test_an_update_from_before_an_interruption_confirms_nothing():

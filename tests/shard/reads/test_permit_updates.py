@@ -289,12 +289,15 @@ def test_an_aborted_decision_is_repeated_after_any_write(monkeypatch):
     assert team.decisions == {0: True}
 
 
-def test_the_first_write_after_a_change_of_metadata_serves_all_permits():
+def test_only_a_change_of_metadata_that_concerns_permits_makes_them_due():
     team = Team(["True"], ["self.other += 1"])
     team.open(0, PEOPLE[0])
     team.metadata.absorb(replace(team.metadata.current, version=99))
+    team.run(0, PEOPLE[0])
+    assert not team.fanout.subscribers.unserved
+
     team.metadata.deleted = frozenset({"tally"})
-    team.fanout.note_change(team.live("a"))
+    assert team.fanout.subscribers.unserved
     team.serve()
     assert team.decisions == {0: False}
 

@@ -16,6 +16,7 @@ from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.reads import subscribers as subscribing
 from cluster.shard.reads.subscribers import Subscribers, caller_of
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
+from cluster.shard.scheduling.read_scheduler import VIEWS
 from tests.seeds import chance
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -193,6 +194,51 @@ def test_a_permit_that_is_granted_after_a_denial_is_not_evicted(guarded, monkeyp
     guarded.read(permit(1))
     guarded.put("a", 1)
     assert (guarded.read(permit(2)).failure.reason, guarded.deltas) == ("OVERLOADED", [])
+
+
+def test_the_oldest_granted_permit_makes_room_once_it_may_be_idle(guarded, monkeypatch):
+    monkeypatch.setattr(subscribing, "SUBSCRIBERS_MAX", 4)
+    guarded.reads.scheduler.clock = lambda: 0
+    assert [guarded.read(each).failure for each in (order(9, "a"), permit(1), permit(2))] == [None] * 3
+    guarded.reads.scheduler.clock = lambda: subscribing.EVICTABLE_AFTER_MS
+    assert guarded.read(permit(3)).failure is None
+    assert [delta.watch for delta in guarded.deltas if delta.failure] == [1]
+
+
+def test_the_backlog_counts_from_the_oldest_change_that_a_subscriber_lacks(shard):
+    subscribers = shard.fanout.subscribers
+
+    def backlog_at(now_ms, node=STREAM[0]):
+        shard.reads.scheduler.clock = lambda: now_ms
+        return subscribers.backlog(node)
+
+    shard.read(order(1, "a"))
+    assert backlog_at(1_000) == (0, [])
+    shard.put("a", 0)
+    assert backlog_at(2_000) == (0, []), "the value has not changed"
+    shard.put("a", 1)
+    assert backlog_at(2_050) == (50, []), "the subscriber has no credit"
+    shard.put("a", 2)
+    assert (backlog_at(2_300), backlog_at(2_300, "other")) == ((0, [(STREAM[1], 1, 300)]), (0, []))
+
+    subscribers.grant(STREAM, 1, 9_999)
+    flush(shard)
+    assert backlog_at(3_000) == (0, [])
+
+
+@pytest.mark.parametrize("is_saturated", [False, True])
+def test_permits_and_links_are_served_before_slow_views(guarded, is_saturated):
+    guarded.read(permit(1))
+    guarded.read(replace(order(2, "a"), credit=9_999))
+    guarded.reads.scheduler.record_read(name("a"), VIEWS, 0, 10 * EXPENSIVE_MS)
+    guarded.reads.scheduler.clock = lambda: 1e6
+    served_before = []
+    guarded.reads.defer(name("a"), lambda _, turn: served_before.extend(delta.watch for delta in turn.deltas.get(STREAM, ())))
+
+    guarded.fanout.note_change(*guarded.commit([guarded.message("a", "put", number=2)], ReadyBuilder()))
+    guarded.reads.saturated = is_saturated
+    guarded.reads.run(flush(guarded), caught_up=True)
+    assert served_before == [1, 2]
 
 
 def test_a_change_of_owners_revokes_the_permits_of_other_spaces(guarded):

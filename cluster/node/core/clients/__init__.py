@@ -13,6 +13,7 @@ watch_groups.py         fans one delta from a leader out to many local watches
 watch_failover.py       reopens watches after their leader is lost
 presence.py             rate-limits presence updates
 document_streams.py     the internal streams that carry links and messages between documents
+leases.py               bounds the age of what links and permits know of other documents
 listings.py             page tokens for listings that span all shards
 aggregates.py           scatter-gather queries for aggregates and index pages
 live_queries.py         keeps watched aggregates and index pages up to date

@@ -98,6 +98,7 @@ class HeartbeatRounds:
         beats = self._liveness.begin_round(peers + sorted(self._routers.connected), now_ms, urgent=urgent, pacer=pacer)
         self._outbox.beat(self._network.paths.on_round(beats, now_ms), now_ms)
         context.pacer.wanted.clear()
+        self._streams.leases.renew(now_ms)
         self._liveness.update_silence_due(self._config.election_timeout_ms)
 
         ahead_ms = context.cluster_time.to_store()

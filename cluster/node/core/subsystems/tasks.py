@@ -78,6 +78,7 @@ class BackgroundTasks:
             self.purger,
             Balances(context, context.usage, clients.streams),
             ForgottenCode(context, clients.streams, code.compilations),
+            clients.streams.leases,
             clients.permits,
             clients.aggregates,
             clients.live_queries,

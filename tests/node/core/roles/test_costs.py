@@ -36,7 +36,7 @@ def test_a_full_shard_evicts_denied_permits_then_unused_ones_and_never_watched_o
     watch = desk.watch(AGENT)
     desk.read(OTHER)
     monkeypatch.setattr(permit_table, "PERMITS_MAX", 4)
-    assert (desk.read("stranger@acme"), desk.read("late@acme")) == (DENIED, "OVERLOADED"), "all were used a moment ago"
+    assert (desk.read("stranger@acme"), desk.read("late@acme")) == (DENIED, DENIED)
     for number in range(3):
         desk.world.run(2 * GRACE_MS)
         assert desk.read(f"stranger{number}@acme") == DENIED
