@@ -99,7 +99,7 @@ def accepted_claims_forgotten(patch: Patch) -> None:
 
 @mutant("a redelivered webhook runs again", only(where=has_webhooks), checker="webhooks")
 def redelivery_runs_again(patch: Patch) -> None:
-    patch.set(webhooks, "has_run", lambda root, name, id: False)
+    patch.set(webhooks, "has_run", lambda root, digests: False)
 
 
 @mutant("a token revocation overwrites the previous one", only(), checker="access")

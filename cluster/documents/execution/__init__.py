@@ -7,6 +7,7 @@ triggers.py       resolves alarms, answers, connection changes and message resul
 unattended.py     defines which failures nobody retries, and how each is repeated
 failures.py       builds the outcome of a command that did not succeed
 presence.py       DocumentPresence: validates presence values, and decides who sees them
+read_input.py     runs the hooks of the records in view arguments and presence values
 roles.py          DocumentRoles: the sources of a document's roles, and its viewers' verdicts
 answers.py        redacts hidden tallies and Text values from stored results
 get_requests.py   serves GET requests from read handlers and static files

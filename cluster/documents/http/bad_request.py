@@ -7,7 +7,7 @@ from typing import Any
 from cluster.documents.sandbox.exception_messages import AUTHORED
 from cluster.documents.sandbox.formatting import text_of
 from cluster.documents.state import Refused, StateType
-from cluster.documents.state.input_hooks import hooked_records, run_hooks
+from cluster.documents.state.values.input_hooks import hooked_records, run_hooks
 from cluster.errors import InvalidName
 
 

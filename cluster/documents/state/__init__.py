@@ -16,7 +16,6 @@ conversion.py        converts values from old types to new types during an upgra
 old_state.py         loads the old state as instances of the new classes, for upgrade hooks
 operator_patch.py    applies an operator's JSON Patch as tracked writes
 json_coercion.py     normalizes the alternative JSON encodings that clients send
-input_hooks.py       runs the `__post_init__` of the records in input
 expansion.py         measures what defaults would add to a client's JSON
 blob_store.py        stores the contents of the blobs that the state refers to
 record_redaction.py  hides private fields inside records

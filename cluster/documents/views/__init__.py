@@ -21,5 +21,4 @@ scoped_measures.py   measures with a separate result for each scope
 terms.py             encodes the words and tags of documents and queries
 ranking.py           scores a document's relevance to a search
 arguments.py         validates the arguments of views and windows
-checked_input.py     runs the hooks of the records in view arguments and presence values
 """

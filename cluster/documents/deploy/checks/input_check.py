@@ -9,8 +9,8 @@ from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import StateType
 from cluster.documents.state.blob_store import inner_types
-from cluster.documents.state.input_hooks import has_own_constructor
 from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.input_hooks import has_own_constructor
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.tuples import FixedTupleType
 

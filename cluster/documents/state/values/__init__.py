@@ -5,6 +5,7 @@ scalars.py      immutable scalar types, and their table
 frozen.py       the author's immutable classes: frozen dataclasses and Structs
 tuples.py       tuples and NamedTuples
 record.py       Record: the author's mutable value classes
+input_hooks.py  runs the `__post_init__` of the records in input
 lists.py        List: the state's `list[T]`
 dicts.py        Dict: the state's `dict[K, V]`
 sets.py         OrderedSet: a set that iterates in insertion order

@@ -16,7 +16,7 @@ from cluster.documents.http.bad_request import BadRequest, validate
 from cluster.documents.runtime import refusal_of
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Refused, StateType
-from cluster.documents.state.input_hooks import hooked_records
+from cluster.documents.state.values.input_hooks import hooked_records
 from cluster.errors import ClusterError, InvalidArguments
 
 if TYPE_CHECKING:
