@@ -7,10 +7,11 @@ import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.http.requests import Request, payload_of
-from cluster.documents.runtime import ANSWER_CHANNEL, HTTP_CHANNEL, Code
+from cluster.documents.runtime import ANSWER_CHANNEL, HTTP_CHANNEL, Code, Invocation
 from cluster.documents.state import apply_patch
+from cluster.documents.verdicts import ABSTAINED, Caller
 from cluster.errors import HandlerFailed, HandlerRefused, InvalidBundle, UnknownBlob
-from cluster.ids import Principal
+from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import Stage, loaded
 
 ALICE, BOB, EVE = (Principal(name, "acme") for name in ("alice", "bob", "eve"))
@@ -49,7 +50,7 @@ class Page(Record):
     first: Line | None = None
 
 class Tagged(Record):
-    tags: list[str]
+    labels: list[str]
 
 class Said(Event):
     line: Line
@@ -116,7 +117,7 @@ MUTATES = """
         line = self.lines[1]
         line.text = line.note.text = ""
         line.tags.append("")
-        Tagged([]).tags.append("")
+        Tagged([]).labels.append("")
 """
 """Without this handler, the records count as immutable, and a new record holds copies of them."""
 HERS = {"id": 2, "to": "eve@acme", "text": "hers", "note": {"text": "hers"}, "tags": ["hers"], "file": None}
@@ -138,7 +139,7 @@ READS = [
     ("Page", "copy.deepcopy(Page(list(self.lines)))", {"lines": [HERS], "first": None}),
     ("list[Note]", "[line.note for line in self.lines]", [{"text": "hers"}]),
     ("list[Note]", "[copy.copy(line).note for line in self.lines]", [{"text": "hers"}]),
-    ("list[Tagged]", "[Tagged(line.tags) for line in self.lines]", [{"tags": []}, {"tags": ["hers"]}]),
+    ("list[Tagged]", "[Tagged(line.tags) for line in self.lines]", [{"labels": []}, {"labels": ["hers"]}]),
     ("list[Note]", "self.memos[:]", []),
     ("dict[str, Note]", "self.by_name", {}),
     ("OrderedSet[str]", "self.words", []),
@@ -415,3 +416,43 @@ def test_an_event_reaches_only_viewers_that_may_see_its_stored_values(line):
     assert guarded.audience.is_current()
     made.answer("say", id=1, to="eve@acme")
     assert not guarded.audience.is_current()
+
+
+DESK = """
+from moot import Command, Document, Principal, Record, anyone, field, on, read
+
+class Team(Document):
+    gate = anyone
+
+    @read.policy(shared_with="desk")
+    def is_agent(self, who: Principal) -> bool:
+        return True
+
+class Note(Record):
+    text: str
+
+class Desk(Document):
+    gate = anyone
+    is_agent = read.policy_of(Team.is_agent, key="team")
+    team: str = field.private("one")
+    notes: list[Note] = field.visible(is_agent)
+
+    @on.message
+    def add(self, ctx: Command) -> list[Note]:
+        self.notes.append(Note("secret"))
+        return self.notes
+
+    @on.message
+    def count(self, ctx: Command) -> int:
+        return len(self.notes)
+"""
+
+
+@pytest.mark.parametrize("verdict", [True, False, ABSTAINED, None])
+def test_a_result_waits_for_the_verdict_that_guards_it_and_needs_a_yes(verdict):
+    program = loaded(DESK, entry="document:Desk")
+    needs = [program.role_needs.of_request(name, b"{}") for name in ("add", "count")]
+    assert needs == [{"team.is_agent"}, set()]
+    caller = Caller(BOB, {} if verdict is None else {"team.is_agent/one": verdict})
+    outcome = program.new(DocumentId("desk", "one")).run(Invocation("add", b"{}", BOB, 0, bytes(32), 1, caller=caller))
+    assert json.loads(outcome.answer) == [{"text": "secret"}] * (verdict is True)
