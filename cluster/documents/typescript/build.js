@@ -41,7 +41,7 @@ async function build(folder) {
   const alone = await made([]), others = imported(alone.module, alone.places);
   const { text, map, places, ...loaded } = others.length > 0 ? await made(others) : alone;
   const tree = await parsed(text), nodes = [...nodesOf(tree)].filter(({ loc }) => places.inAuthorsCode(loc.start));
-  const { manifest, parts } = described({ ...loaded, tree, nodes }, places, {
+  const { manifest, parts, audiences } = described({ ...loaded, tree, nodes }, places, {
     document: stem.split(/[^A-Za-z0-9]+/).map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join(""),
     module: program,
     ...(text.includes('mootRead("-zone"') && { time_zones: true }), // esbuild drops zones.js unless the document uses it
@@ -52,7 +52,7 @@ async function build(folder) {
   const written = `${JSON.stringify(manifest, null, 2)}\n`;
   replace(join(folder, TARGET), new Map([
     ...(await staticFiles(bundle, folder)),
-    [program, deployed.text],
+    [program, `${deployed.text}Object.assign(program.handle.audiences, ${JSON.stringify(audiences)});\nprogram.handle;\n`],
     [`${program}.map`, JSON.stringify(deployed.map)],
     [`${MANIFEST}.map`, JSON.stringify(places.mapOf(written, parts))],
     [MANIFEST, written], // last, because whoever sees it takes the others too

@@ -1,6 +1,7 @@
 // The handler context `ctx`: the current command, and the methods that schedule alarms and contact other parties.
 
 import { jsonOf } from "../json.js";
+import { noteEvent } from "./audiences.js";
 import { below, newId } from "./call.js";
 import { policyName } from "./conditions.js";
 import { call } from "./current.js";
@@ -52,8 +53,10 @@ export function contextOf(names) {
       arm({ do: "cron", expression, zone: zone?.name ?? null }, alarm, args, options);
     },
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
-    ask: (of, request, then, within) =>
-      tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within) }),
+    ask(of, request, then, within, options) {
+      const { disclose } = checked("ctx.ask", options) ?? {};
+      tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within), disclose });
+    },
     send(message, to, args, options = {}) {
       const { then, within, onMissing } = checked("ctx.send", options);
       const { space = "", name } = (message?.kind === "message" && elsewhere.get(message)) || { name: nameOf(message, "message") };
@@ -68,7 +71,9 @@ export function contextOf(names) {
     emit(event, fields, options) {
       checked("ctx.emit", options === undefined || options?.constructor === Object ? options : { to: options }); // in Python, this argument is the policy
       const name = nameOf(event, "event"), to = typeof event.to === "function" ? { to: policyName("hears", name) } : {};
-      tell({ do: "emit", event: name, fields: written(event.fields, fields), ...to });
+      const effect = { do: "emit", event: name, fields: written(event.fields, fields), ...to, disclose: options?.disclose };
+      tell(effect);
+      noteEvent(effect);
     },
     delete: () => tell({ do: "delete" }),
     random: below,

@@ -207,6 +207,13 @@ export function changes() {
   return patch;
 }
 
+/** The part of `changes` so far that concerns these fields. */
+export function changesOf(fields) {
+  const patch = [];
+  for (const field of fields) used[field]?.addChanges(patch);
+  return patch;
+}
+
 /** Make `doc` for a document with these fields. */
 export function documentOf(fields) {
   const doc = Object.create(withoutOthers);

@@ -77,7 +77,7 @@ export interface Simulation<M> {
 /** The contents of an HTTP request. Set one of `json`, `form` and `body`. `media_type` describes `body`. */
 export interface Sent {
   json?: unknown;
-  form?: Record<string, string>;
+  form?: Record<string, string | string[]>;
   body?: string;
   media_type?: string;
   headers?: Record<string, string>;

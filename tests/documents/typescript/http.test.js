@@ -9,10 +9,10 @@ const http = (body, more) => ({ http: { method: "GET", path: "/", query: {}, hea
 
 test("names of the path are texts if nothing else is said", () => {
   const { routes } = new Host("wall/build").manifest;
-  assert.deepEqual(routes.color, { method: "GET", path: "/labels/{name}", args: { name: "str" } });
+  assert.deepEqual(routes.color, { method: "GET", path: "/labels/{name}", args: { name: "str" }, repeated_names: true });
   const safe_integers = ["request.body.stars"];
-  assert.deepEqual(routes.add, { method: "POST", path: "/notes", args: {}, body: "Note", result: "int", safe_integers });
-  assert.deepEqual(routes.label, { method: "POST", path: "/labels", args: {}, body: "form", allow: "sends_label" });
+  assert.deepEqual(routes.add, { method: "POST", path: "/notes", args: {}, body: "Note", repeated_names: true, result: "int", safe_integers });
+  assert.deepEqual(routes.label, { method: "POST", path: "/labels", args: {}, body: "form", repeated_names: true, allow: "sends_label" });
 });
 
 test("a text, an object and nothing are responses", () => {

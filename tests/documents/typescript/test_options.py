@@ -42,6 +42,7 @@ FIRST_ARGUMENTS = {
     "ctx.at": "ctx.now, ring, {}",
     "ctx.cron": '"0 9 * * *", ring, {}',
     "ctx.send": 'ping, "other", {}',
+    "ctx.ask": "ctx.sender, 1, ring, 1000",
     "ctx.emit": "Rung, {}",
 }
 """The arguments before the options, for the functions that have any."""
@@ -57,7 +58,7 @@ type Options<F> = F extends { (...a: infer A): any; (...b: infer B): any } ? Key
 type Of<T, P extends string> = { [K in keyof T & string as `${P}${K}`]: Options<T[K]> };
 type Methods = Omit<m.Document<{}>, "kind" | "state" | "visible" | "add" | "delete">;
 type Declared = Of<Methods, ""> & Of<typeof m, ""> & Of<typeof m.measure, "measure.">
-  & Of<Omit<m.Ctx, "ask" | "cancel" | "shuffled">, "ctx.">
+  & Of<Omit<m.Ctx, "cancel" | "shuffled">, "ctx.">
   & Of<ReturnType<typeof m.space>, "space()."> & { "delete(path)": Options<m.Document<{}>["post"]> }
   & { delete: keyof Parameters<m.Document<{}>["delete"]>[0] };
 

@@ -134,7 +134,7 @@ def test_every_value_arrives_unchanged_in_every_place(documents: dict[str, Versi
 
 @pytest.mark.extended
 def test_the_matrix_finds_a_host_that_lends_no_blobs(documents: dict[str, Versions], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(GuestFunction, "_as_call", lambda self, run, *arguments: run(*arguments))
+    monkeypatch.setattr(GuestFunction, "_as_call", lambda self, run, *arguments: run(*arguments, None))
     assert differences(documents["typescript"], 0).keys() == {("blob", place) for place in PLACES}
 
 

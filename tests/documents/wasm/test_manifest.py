@@ -178,8 +178,9 @@ def test_a_number_that_python_does_not_read_is_refused() -> None:
     assert "Exceeds the limit" in refusal(Bundle("document", (("document.json", manifest),)).encode())
 
 
-def test_view_arguments_in_a_manifest_are_never_mistaken_for_the_viewer() -> None:
-    view = {"args": {"author": "Principal"}, "result": "int", "reads": ["answer"]}
+@pytest.mark.parametrize("who", [False, True])
+def test_a_view_with_a_principal_argument_must_also_take_the_viewer(who: bool) -> None:
+    view = {"args": {"author": "Principal"}, "result": "int", "reads": ["answer"], "who": who}
     program = BundleLoader().load(bundle(views={"lines_by": view}))
-    assert program.declaration.views[0].parameters[0].name == "author"
-    assert not list(chosen_viewers(program.declaration))
+    advice = [mistake.replacement.partition(" to ")[0] for mistake in chosen_viewers(program.declaration)]
+    assert advice == ([] if who else ['write "who": true'])

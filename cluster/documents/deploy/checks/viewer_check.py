@@ -23,7 +23,13 @@ def chosen_viewers(declaration: Declaration) -> Iterator[Mistake]:
         signature = inspect.signature(view.function).parameters
         for one in view.parameters:
             is_viewer = one.name == "who" or isinstance(one.type.without_none, PrincipalType)
-            if is_viewer and signature[one.name].kind is not inspect.Parameter.KEYWORD_ONLY:
-                reason = f"callers of the view {view.name} can choose `{one.name}`"
+            if not is_viewer:
+                continue
+            if declaration.engine:  # a manifest has no keyword-only arguments
+                instead = f'write "who": true to receive the viewer, and keep `{one.name}` only if this is intended'
+            elif signature[one.name].kind is not inspect.Parameter.KEYWORD_ONLY:
                 instead = f"take the viewer as a first parameter `who: Principal`, or write `*, {one.name}` if this is intended"
-                yield Mistake((declaration.cls, view.name), "viewer", reason, instead)
+            else:
+                continue
+            reason = f"callers of the view {view.name} can choose `{one.name}`"
+            yield Mistake((declaration.cls, view.name), "viewer", reason, instead)

@@ -97,9 +97,13 @@ def cause_and_fix(error: Exception) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class PlainJson:
-    """A wrapper for an arbitrary value that is already in JSON form."""
+    """A wrapper for an arbitrary value that is already in JSON form.
+
+    with_rows: the same value with records in place of the objects that stand for stored rows, if it may have any.
+    """
 
     value: Any
+    with_rows: Any = None
 
 
 def json_form(value: object) -> object:

@@ -187,4 +187,4 @@ export const names = club.view({
   returns: list(str),
   run: (doc, { rank }) => named(doc, rank).map((each) => each.name),
 });
-export const mine = club.personal({ returns: maybe(Talk), run: (doc, who) => doc.members.get(who)?.talk ?? null });
+export const mine = club.personal({ returns: maybe(Talk), disclose: true, run: (doc, who) => doc.members.get(who)?.talk ?? null });

@@ -1,0 +1,137 @@
+"""Recognizes the stored rows in a module's response, so that their policies apply as to the rows that Python code returns.
+
+A response is JSON, which has no identity. A record therefore counts as a row if the call received or wrote an equal row, or a
+guarded row with the same key. Other records are not compared: a computed point may equal a hidden one, and omitting it would
+reveal that. A deployment rejects the results that can hold them (result_check.py).
+
+Invariant: recognition costs no steps and changes no value. Its work is proportional to the call's request and response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from cluster.documents import canonical_json
+from cluster.documents.meter import uncounted
+from cluster.documents.state import Record, StateRoot, StateType, Table
+from cluster.documents.state.node import Node
+from cluster.documents.state.origins import Origins
+from cluster.documents.state.patches.patch import steps_of
+from cluster.documents.state.values.table import RowIdType, TableType
+
+
+class Tracked(NamedTuple):
+    """A table that is guarded, or that has the same row type as a guarded one."""
+
+    type: TableType
+    is_guarded: bool
+
+
+def tracked_tables(fields: Mapping[str, StateType], guarded: Collection[str]) -> dict[str, Tracked]:
+    """Return the tables whose rows a call must track, by name. guarded: the fields that have a policy."""
+    tables = {name: kind for name, kind in fields.items() if isinstance(kind, TableType)}
+    rows = {kind.row.record for name, kind in tables.items() if name in guarded}
+    return {name: Tracked(kind, name in guarded) for name, kind in tables.items() if kind.row.record in rows}
+
+
+class StoredRows:
+    """The rows of tracked tables that one call received or wrote."""
+
+    __slots__ = ("_indexes", "_origins", "_rows", "_tables")
+
+    def __init__(self, tables: Mapping[str, Tracked], origins: Origins) -> None:
+        self._tables = tables
+        self._origins = origins
+        self._rows: dict[str, list[Record]] = {}
+        self._indexes: dict[str, dict[Hashable, Record]] = {}
+
+    def add(self, field: str, value: Any) -> None:
+        """Add the value of a field, or one row of it."""
+        if field in self._tables:
+            self._rows.setdefault(field, []).extend(value._items.values() if isinstance(value, Table) else [value])
+
+    def add_written(self, root: StateRoot, patch: list[dict[str, Any]]) -> None:
+        """Add the rows that an applied patch has stored."""
+        paths = [steps_of(operation["path"]) for operation in patch]
+        with uncounted():
+            for field in self._tables:
+                names = [path[1:2] for path in paths if path[0] == field]
+                if names:
+                    self._add_named(field, root.get(field), names)
+
+    def _add_named(self, field: str, table: Table[Any], names: list[list[str]]) -> None:
+        """Add the rows with these names. An empty list stands for the whole table."""
+        if [] in names:
+            self.add(field, table)
+            return
+
+        named = table._type.name_type
+        newest = reversed(table._items.values())
+        for (name,) in names:
+            if isinstance(named, RowIdType):
+                row = next(newest, None) if name == "-" else table._items.get(int(name, 16))
+            else:
+                row = table.get(named.from_wire_key(name))
+            if row is not None:
+                self.add(field, row)
+
+    def note(self, values: Iterable[object]) -> None:
+        """Give each record in decoded values the origin of the row that it stands for."""
+        pending = list(values) if self._rows else []
+        with uncounted():
+            while pending:
+                value = pending.pop()
+                if isinstance(value, Node) and not self._is_noted(value):
+                    pending += [part for _, part in value._moot_parts()]
+
+    def within(self, form: Any) -> Any:
+        """Return untyped JSON with a noted record in place of each object that stands for a guarded row."""
+        if isinstance(form, list):
+            return [self.within(entry) for entry in form]
+        if not isinstance(form, dict):
+            return form
+
+        for field in self._rows:
+            row_type = self._tables[field].type.row
+            if form.keys() == row_type.fields.keys():
+                with uncounted(), suppress(TypeError, ValueError):
+                    record = row_type.from_json(form)
+                    if self._is_noted(record):
+                        return record
+        return {name: self.within(member) for name, member in form.items()}
+
+    def _is_noted(self, value: Node) -> bool:
+        """Note the origin of a value, and return whether it stands for a row."""
+        matches = []
+        for field in self._rows:
+            kind, is_guarded = self._tables[field]
+            if type(value) is not kind.row.record:
+                continue
+            row = self._index(field).get(_identity(kind, value))
+            if row is None:
+                continue
+            is_equal = kind.key_field is None or kind.row.same(row, value)
+            if is_equal or is_guarded:
+                # A row that was moved is judged by its new place, and one that also has a place without a policy by that one.
+                matches.append(((is_equal, row._parent is not None, not is_guarded), row))
+
+        if matches:
+            _, row = max(matches, key=lambda match: match[0])
+            self._origins.note(value, row)
+        return bool(matches)
+
+    def _index(self, field: str) -> dict[Hashable, Record]:
+        """Return a table's rows by identity. It is built once, so all rows must have been added."""
+        if field not in self._indexes:
+            kind = self._tables[field].type
+            self._indexes[field] = {_identity(kind, row): row for row in self._rows[field]}
+        return self._indexes[field]
+
+
+def _identity(kind: TableType, row: Node) -> Hashable:
+    if kind.key_field is None:
+        return canonical_json.encode(kind.row.to_json(row))
+    key: Hashable = row.__dict__[kind.key_field]
+    return key
