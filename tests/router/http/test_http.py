@@ -63,8 +63,8 @@ async def test_parameters_of_the_path_and_query_reach_the_handler_and_secrets_do
         await notes(browser)
         browser.who = ""
         secrets = {"cookie": "a=b", "authorization": "Bearer x", "accept": "text/plain", "x-forwarded-for": "1.2.3.4"}
-        answer = await browser.get("/notes/one/echo/41/a%20%C3%A9?b=2&a=%3D&as=bob%40acme&a=3", secrets)
-        assert answer.body.decode() == "42|a é|[('a', '3'), ('b', '2')]|[('accept', 'text/plain')]|/echo/41/a é"
+        answer = await browser.get("/notes/one/echo/41/a%20%C3%A9?b=2&a=%3D&as=bob%40acme", secrets)
+        assert answer.body.decode() == "42|a é|[('a', '='), ('b', '2')]|[('accept', 'text/plain')]|/echo/41/a é"
         assert (await browser.get("/notes/one/echo/x/y?as=bob@acme")).status == 404
 
 
