@@ -62,6 +62,24 @@ class Problem(NamedTuple):
     refuses: bool = True
 
 
+class Mistake(NamedTuple):
+    """An error in a declaration that rejects only a new deployment, because stored code of any format may have it.
+
+    where: the class and the name of its member.
+    code, reason, replacement: see `Finding`.
+    """
+
+    where: tuple[type, str]
+    code: str
+    reason: str
+    replacement: str
+
+
+def ambiguous_policy(problem: Problem) -> Mistake:
+    """Return the mistake for a problem of `resolve_policy` that does not prevent loading."""
+    return Mistake(problem.where, "ambiguous-policy", problem.reason, problem.replacement)
+
+
 class ResolvedPolicy(NamedTuple):
     """The result of resolving a policy.
 

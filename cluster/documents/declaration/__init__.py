@@ -3,7 +3,6 @@
 class_reader.py    reads a class's handlers, fields, policies and views, and collects all errors
 class_source.py    facts about a class that only its source code reveals
 declaration.py     Declaration: the result of reading a class
-mistakes.py        Mistake: an error in a declaration that rejects only a new deployment
 channels.py        handlers with the schemas of their parameters; views and exports
 routes.py          routes requests to `@read.http` and `@on.http` handlers
 scopes.py          resolves the policy of a scoped index to its space

@@ -21,7 +21,7 @@ from msgspec import UNSET
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document, class_of, marks_of
 from cluster.documents.api.newer_values import without_unknown
-from cluster.documents.declaration.mistakes import Mistake
+from cluster.documents.api.policies import Mistake
 from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
 from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD

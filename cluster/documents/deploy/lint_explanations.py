@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from textwrap import indent
 from typing import Final
 
-from cluster.documents.deploy.notices import Harmless
 from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Unattended
+from cluster.documents.deploy.warnings.notices import Harmless
 
 _IMPORTED: Final = re.compile(
     r"\b(Aggregate|Before|Blob|Command|Document|Event|Presence|Principal|Record|Refused|Table|anyone|field|link|measure|on|read)\b"

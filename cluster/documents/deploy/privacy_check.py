@@ -19,9 +19,8 @@ from collections.abc import Iterator
 from typing import Any, Final, Generic
 
 from cluster.documents.api.document import Document, field
-from cluster.documents.api.policies import AllOf, resolve_policy
+from cluster.documents.api.policies import AllOf, Mistake, ambiguous_policy, resolve_policy
 from cluster.documents.declaration.class_reader import is_constant
-from cluster.documents.declaration.mistakes import Mistake, ambiguous_policy
 from cluster.documents.declaration.overrides import masked_field
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.importer import BundleModules, defined_in

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
+from cluster.documents.api.policies import Mistake
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.mistakes import Mistake
 from cluster.documents.state import StateType
 from cluster.documents.state.blob_store import inner_types
 from cluster.documents.state.values.record import RecordType

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.checks.omitted_files import omission_warnings
+from cluster.documents.deploy.warnings.omitted_files import omission_warnings
 from cluster.documents.http.static_files import static_files
 
 HASHED = "assets/index-B7xq2LmA.js"

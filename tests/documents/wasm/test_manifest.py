@@ -14,7 +14,7 @@ from tests.documents.conftest import loaded_from
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.deploy.bundle import Bundle, decode, from_path
-from cluster.documents.deploy.checks.viewer_check import chosen_viewers
+from cluster.documents.deploy.ineffective.viewer_check import chosen_viewers
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
 from cluster.ids import Principal

@@ -4,7 +4,6 @@ findings.py           Finding: a deployment error with its file and line
 typescript_terms.py   translates findings into TypeScript terms
 lint.py               checks the source before any of it runs; `cluster.documents.sandbox` then instruments it
 lint_rules.py         the forbidden names, with reasons
-omitted_files.py      reports the static files that a bundle lacks
 newer_syntax.py       detects syntax that only some supported Python versions accept
 undefined_names.py    detects undefined names
 patterns.py           rejects `case` patterns that would capture a method of a built-in type
@@ -19,11 +18,6 @@ used_names.py         attributes refusals and events to the document classes tha
 filled_fields.py      finds the fields that an upgrade may fill
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
-inference.py          infers what an expression is, from annotations and definitions
-ineffective.py        rejects tests whose outcome is constant, and checks whose result is discarded
-dropped_policies.py   rejects a second decorator or an override that omits `allow=` or `to=`
-misplaced.py          rejects decorators and policies that nothing applies
 input_check.py        rejects classes of input whose constructor would not run
-viewer_check.py       rejects view parameters that look like the viewer but are chosen by the caller
 wider_access.py       the effects of a deployment that need consent
 """

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from cluster.documents.deploy.notices import Harmless, Notice
+from cluster.documents.deploy.warnings.notices import Harmless, Notice
 from cluster.documents.runtime import Program
 from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.shapes import Composite, Shape

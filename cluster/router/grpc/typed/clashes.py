@@ -11,7 +11,7 @@ import unicodedata
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from cluster.documents.deploy.notices import Harmless, Notice
+from cluster.documents.deploy.warnings.notices import Harmless, Notice
 from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.shapes import BYTES, Composite, Field
 

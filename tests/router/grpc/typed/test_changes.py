@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.documents.deploy.notices import texts_of
+from cluster.documents.deploy.warnings.notices import texts_of
 from cluster.router.grpc.typed.changes import typed_changes
 from tests.router.grpc.typed.awkward_names import HEAD
 from tests.router.grpc.typed.random_classes import load

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.documents.deploy.notices import texts_of
+from cluster.documents.deploy.warnings.notices import texts_of
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.errors import InvalidBundle
 from cluster.router.grpc.typed.api import Api

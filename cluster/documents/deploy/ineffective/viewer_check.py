@@ -10,8 +10,8 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterator
 
+from cluster.documents.api.policies import Mistake
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.mistakes import Mistake
 from cluster.documents.state.values.scalars import PrincipalType
 
 

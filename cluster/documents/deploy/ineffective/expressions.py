@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from cluster.documents.api.document import marks_of
 from cluster.documents.deploy.checks.findings import Finding
-from cluster.documents.deploy.checks.inference import (
+from cluster.documents.deploy.ineffective.inference import (
     NONE,
     Definition,
     Definitions,

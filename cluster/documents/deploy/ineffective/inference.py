@@ -217,12 +217,16 @@ class Scope:
                 return Instance(str)
             case Instance(cls, is_self=True):
                 leaves = [each for each in family(cls) if not type.__subclasses__(each)]
-                members = [self._definitions.member_of(each.__mro__, name) for each in leaves]
+                members = [self._member(each, name) for each in leaves]
                 return next(filter(is_function, members), next(filter(None, members), None))
             case Instance(cls):
-                member = self._definitions.member_of(cls.__mro__, name)
-                return member if isinstance(member, Instance) or is_function(member) else None  # else it is only a default
+                return self._member(cls, name)
         return None
+
+    def _member(self, cls: type, name: str) -> Inferred:
+        """Return a member of an instance. A plain value in its class is only a default, which the instance may replace."""
+        member = self._definitions.member_of(cls.__mro__, name)
+        return member if isinstance(member, Instance) or is_function(member) else None
 
     def _call(self, node: ast.Call) -> Inferred:
         match node.func:

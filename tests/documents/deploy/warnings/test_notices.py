@@ -8,7 +8,7 @@ import pytest
 
 import cluster
 from cluster.cli.space.check import say_warnings
-from cluster.documents.deploy.notices import Harmless
+from cluster.documents.deploy.warnings.notices import Harmless
 
 ROOT = Path(cluster.__file__).parent
 DEPLOYING = [

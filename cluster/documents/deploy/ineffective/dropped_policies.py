@@ -7,9 +7,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.documents.api.document import Mark, anyone, marks_of
-from cluster.documents.api.policies import resolve_policy
+from cluster.documents.api.policies import Mistake, resolve_policy
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.mistakes import Mistake
 
 _OPTIONS: Final = {"message": "allow", "read-http": "allow", "write-http": "allow", "export": "to"}
 """The decorators that take a policy, each with the name of its option."""

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.bundle import Bundle, document_path
-from cluster.documents.deploy.notices import Harmless, Notice
 from cluster.documents.deploy.project import source_in_typescript
+from cluster.documents.deploy.warnings.notices import Harmless, Notice
 from cluster.documents.http.hashed_names import VITE_MANIFEST
 from cluster.documents.http.static_files import STATIC, is_static
 

@@ -1,4 +1,4 @@
-"""Every warning that a deployment can give, each with the reason why it is harmless. See lint_explanations.py for the page.
+"""Every warning that a deployment can give, each with the reason why it is harmless. lint_explanations.py lists them.
 
 Invariant: no warning is about access, data loss or a wrong result. Such a finding rejects the code (see new_code.py), or needs
 consent if it arises from a comparison with the deployed code (see checks/wider_access.py).

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.checks.omitted_files import omission_warnings
+from cluster.documents.deploy.warnings.omitted_files import omission_warnings
 
 BUNDLED = [".well-known/assetlinks.json", "build/a.js", "index.html", "lib/dist/chart.js", "tests/quiz.html", "tool.py"]
 OMITTED = {

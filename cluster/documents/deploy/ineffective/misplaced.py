@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Iterator
 
 from cluster.documents.api.document import anyone, is_policy, marks_of
+from cluster.documents.api.policies import Mistake
 from cluster.documents.declaration.aggregates import Aggregate
-from cluster.documents.declaration.mistakes import Mistake
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import Record
 

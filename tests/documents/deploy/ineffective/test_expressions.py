@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from cluster.documents.deploy.checks.ineffective import ineffective_checks
+from cluster.documents.deploy.ineffective.expressions import ineffective_checks
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import deployed, loaded
 
@@ -61,6 +61,7 @@ class Organization(Document):
 
 class Owned(Document):
     gate = anyone
+    retries = 3
     org: str = field.public("")
     owner: Principal | None = field.public(None)
     stage: Stage = field.public(Stage.OPEN)
@@ -195,6 +196,7 @@ ACCEPTED = [
     "x = rule or self.is_owner",
     "x = DEBUG and 'a' or 'b'",
     "x = self.owner is None or DEBUG",
+    "if self.org == '' or self.retries: pass",
     "while 1: pass",
     "assert False, 'unreachable'",
     "if [*self.entries]: pass",
