@@ -13,6 +13,7 @@ execution/            serial, atomic execution of commands, upgrades and repairs
 handlers/             the handler context (Command): random numbers, alarms, asks, connections and events
 http/                 HTTP requests to documents, and the static files of a bundle
 views/                per-viewer views and deltas
+guards/               the policies of stored data in results, refusals, asks and events
 state/                typed fields, tracked writes, rollback and patches
 sandbox/              the instrumentation that meters author code, and the builtins available to that code
 local_time/           time zones from the rules in a bundle, and cron schedules

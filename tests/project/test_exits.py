@@ -58,6 +58,7 @@ ALLOWED = {
         "documents.state": "defines the forms",
         "router.grpc.typed": "its own `to_json` converts a client's request, never state",
         "documents.views": "the redaction point",
+        "documents.guards.results": "results and requests, which it redacts and screens",
         "documents.handlers.refusals": "arguments of refusals, which pass `public_part`",
         "documents.handlers.author_errors.refusal_body": "refusals of format 1, which pass `AnswerRedactor`",
         "documents.handlers.messages": "arguments for another document",

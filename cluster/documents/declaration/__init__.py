@@ -20,6 +20,5 @@ type_sizes.py      rejects types that expand to too many parts
 schema.py          the JSON Schema of a class, for clients and generated stubs
 compatibility.py   compares two versions of a class and determines what needs an upgrade hook
 renames.py         follows the names of fields across several versions, backward and forward
-guards.py          determines which results can hold stored values that a policy guards
 audience.py        finds the fields that more viewers may see after a change of code
 """

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
 from cluster.documents.execution.triggers import Trigger
+from cluster.documents.guards.origins import Passes
 from cluster.documents.handlers.author_errors import budget_error, check_no_fault, error_id_of, refusal_body, traceback_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import StaleEdit
-from cluster.documents.state.origins import Passes
 from cluster.documents.stored_formats.rules import REDACTED_OUTCOMES, REFUSAL_PAYLOADS
 from cluster.documents.verdicts import Abstention, NoVerdict
 

@@ -13,6 +13,7 @@ from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
 
 from cluster.documents.canonical_json import encodable
+from cluster.documents.guards.origins import Passes
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.handlers.refusals import carried_by, constructor_of, quotes_hidden, screened_arguments
@@ -24,7 +25,6 @@ from cluster.documents.sandbox.formatting import text_of
 from cluster.documents.seeds import id_seed
 from cluster.documents.state import Refused
 from cluster.documents.state.errors import is_text_made
-from cluster.documents.state.origins import Passes
 from cluster.documents.state.quoting import is_quotable
 from cluster.documents.state.values.annotations import json_form
 from cluster.documents.stored_formats.rules import ASK_SIZE_LIMIT, LIBRARY_STEPS, REDACTED_OUTCOMES

@@ -24,14 +24,14 @@ from typing import TYPE_CHECKING, Final
 from cluster.documents.api.document import Document, anyone, is_policy
 from cluster.documents.api.policies import NOBODY
 from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
+from cluster.documents.guards.earlier_state import EarlierState
+from cluster.documents.guards.origins import Check
+from cluster.documents.guards.screening import find_guarded
 from cluster.documents.handlers.event_encoding import encode_event
 from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Changes, Event, FieldSpec, Record
-from cluster.documents.state.earlier_values import EarlierState
-from cluster.documents.state.guarded_values import find_guarded
-from cluster.documents.state.origins import Check
 from cluster.documents.stored_formats.rules import EVENT_POLICIES
 from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal

@@ -17,12 +17,12 @@ from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass
 from typing import Any, Final, get_type_hints
 
+from cluster.documents.guards.origins import Passes
+from cluster.documents.guards.screening import find_guarded
 from cluster.documents.meter import with_allowance
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, StateType, state_type
-from cluster.documents.state.guarded_values import find_guarded
-from cluster.documents.state.origins import Passes
 from cluster.documents.state.record_redaction import public_part
 from cluster.documents.state.values.annotations import json_form
 from cluster.documents.state.values.frozen import is_written

@@ -19,9 +19,6 @@ json_coercion.py     normalizes the alternative JSON encodings that clients send
 expansion.py         measures what defaults would add to a client's JSON
 blob_store.py        stores the contents of the blobs that the state refers to
 record_redaction.py  hides private fields inside records
-origins.py           finds the policies that guard a stored value, its copies, and a value that was removed
-guarded_values.py    withholds guarded values from the JSON form of a result
-earlier_values.py    EarlierState: the state before the last writes of a command
 footprint.py         estimates the memory that values take
 large_values.py      charges for hashing large or deeply nested keys
 quoting.py           bounds the cost of quoting an author's value in an error message

@@ -8,7 +8,6 @@ budget.py            the total step budget for the policies of one field
 parts.py             the interfaces of a view's computed members
 field_visibility.py  omits the fields that a viewer may not see
 author_views.py      view functions (`@read.view`)
-guarded_results.py   applies the policies of stored data to the results of handlers and the requests of asks
 tables.py            tables with a row policy or a window
 windows.py           the range of table rows that a viewer requests
 visible_rows.py      caches which rows of a table each viewer may see

@@ -14,10 +14,10 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from cluster.documents import canonical_json
+from cluster.documents.guards.origins import Origins
 from cluster.documents.meter import uncounted
 from cluster.documents.state import Record, StateRoot, StateType, Table
 from cluster.documents.state.node import Node
-from cluster.documents.state.origins import Origins
 from cluster.documents.state.patches.patch import steps_of
 from cluster.documents.state.values.table import RowIdType, TableType
 

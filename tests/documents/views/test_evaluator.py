@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from cluster.documents.guards.origins import Check
 from cluster.documents.meter import METER
 from cluster.documents.quarantine import ReadAborted
 from cluster.documents.state.footprint import overhead
-from cluster.documents.state.origins import Check
 from cluster.documents.views import evaluator as evaluation
 from cluster.documents.views import visible_rows
 from cluster.documents.views.evaluator import FAILURES_MAX, POLICY_RESULT_BYTES, Evaluator

@@ -1,4 +1,4 @@
-"""Determines which results of a class can hold stored values that a policy guards (see state/origins.py).
+"""Determines which results of a class can hold stored values that a policy guards (see origins.py).
 
 Invariant: the answer depends only on types. A result that cannot hold such a value is never searched for one.
 """
@@ -9,14 +9,15 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.documents.api.document import anyone
+from cluster.documents.guards.origins import FieldGuard
 from cluster.documents.state import FieldSpec, StateType
 from cluster.documents.state.blob_store import inner_types
-from cluster.documents.state.origins import FieldGuard
 from cluster.documents.state.record_redaction import Policy
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.stored_formats.rules import GUARDED_RESULTS
 
 if TYPE_CHECKING:
+    from cluster.documents.declaration.channels import Channel
     from cluster.documents.declaration.declaration import Declaration
 
 
@@ -74,9 +75,11 @@ def read_guards(declaration: Declaration) -> Guards | None:
     if not guards.exist:
         return None
 
-    reads = [route for route in declaration.routes.all if route.method == "GET"]
-    others = [*declaration.channels.values(), *declaration.answers.values(), declaration.construct, declaration.missing]
-    for channel in (*declaration.routes.all, *others) if declaration.semantics >= GUARDED_RESULTS else reads:
+    channels: list[Channel | None] = [route for route in declaration.routes.all if route.method == "GET"]
+    if declaration.semantics >= GUARDED_RESULTS:
+        channels = [*declaration.routes.all, *declaration.channels.values(), *declaration.answers.values()]
+        channels += [declaration.construct, declaration.missing]
+    for channel in channels:
         if channel is not None and channel.body is not None and not channel.discloses:
             channel.screen = guards.screen_of(channel.body)
     return guards

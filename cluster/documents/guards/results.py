@@ -1,7 +1,7 @@
 """Applies the policies of stored data to what a running handler gives to one principal: its result, or an ask's request.
 
 The policies run inside the handler's command or read, in its current state, and use its allowance first. The results of views
-are screened in author_views.py instead, because viewers share them.
+are screened in views/author_views.py instead, because viewers share them.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from cluster.documents.guards.screening import find_guarded, find_in_result
 from cluster.documents.state import Record
-from cluster.documents.state.guarded_values import find_guarded, find_in_result
 from cluster.documents.state.record_redaction import redactor_of_record
 from cluster.documents.state.values.annotations import PlainJson, json_form
 from cluster.ids import Principal

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final
 
+from cluster.documents.guards.origins import Check, Origins, Passes
 from cluster.documents.meter import METER
 from cluster.documents.state.node import Node
-from cluster.documents.state.origins import Check, Origins, Passes
 from cluster.documents.state.types import OptionalType, StateType
 from cluster.documents.state.values.dicts import Dict, DictType, Keyed
 from cluster.documents.state.values.lists import List, ListType

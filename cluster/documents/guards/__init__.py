@@ -1,0 +1,8 @@
+"""Keeps the policies of stored data in force when document code hands that data to a client.
+
+origins.py        finds the policies that guard a stored value, its copies, and a value that was removed
+result_types.py   determines which results of a class can hold guarded values
+screening.py      withholds guarded values from the JSON form of a result
+results.py        screens the results of handlers and the requests of asks
+earlier_state.py  the state before the last writes of a command, in which the policy of an event must admit a viewer
+"""
