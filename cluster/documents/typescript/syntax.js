@@ -39,10 +39,13 @@ export function predicateOf(node) {
 /** Whether the result of a function is its body. */
 export const isConcise = (node) => node.type === "ArrowFunctionExpression" && node.expression && !node.async;
 
+/** Whether a node is `name || (name = {})`, as esbuild prints a namespace, which may extend a function or class. */
+const opensNamespace = ({ left, right }) => left.type === "Identifier" && right.left?.name === left.name && right.right.properties?.length === 0;
+
 /** The expression whose truth a node tests, if any. */
 export function conditionOf(node) {
   if (node.type === "UnaryExpression") return node.operator === "!" ? node.argument : undefined;
-  if (node.type === "LogicalExpression") return node.operator === "??" ? undefined : node.left;
+  if (node.type === "LogicalExpression") return node.operator === "??" || opensNamespace(node) ? undefined : node.left;
   if (node.type === "SwitchCase") return undefined; // its `test` is compared
   if (node.type !== "CallExpression") return node.test ?? undefined;
   if (node.callee.name === "Boolean") return node.arguments.find((each) => each.type !== "SpreadElement");

@@ -68,6 +68,7 @@ MISTAKES = {
 }
 CORRECT = (
     'it.post("/open", { allow: m.anyone, run: wipe })',
+    "1; function merged() {} namespace merged { export const size = 1; }",
     'it.webhook("paid", { run: wipe })',
     HANDLER % "if (!isOwner(doc, ctx.sender)) throw new No();",
     HANDLER % "if (isOwner !== undefined) wipe(); isOwner(doc, ctx.sender) && wipe(); void isOwner(doc, ctx.sender);",
