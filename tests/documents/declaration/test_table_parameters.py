@@ -10,7 +10,7 @@ import pytest
 
 from cluster.documents.declaration.compatibility import messages_refused
 from cluster.errors import InvalidBundle
-from tests.documents.conftest import loaded
+from tests.documents.conftest import deployed, loaded
 
 SOURCE = """
 from cluster import Command, Document, Maybe, Presence, Record, Table, anyone, field, on, read
@@ -113,3 +113,10 @@ def test_a_list_of_records_with_tables_is_a_result_only_while_it_is_empty(stage:
 def test_a_parameter_that_clients_could_send_empty_keeps_its_type() -> None:
     old, new = (loaded(SOURCE.format(TAKES.format(kind))).declaration for kind in ("list[Box]", "int"))
     assert messages_refused(old, new)
+
+
+def test_an_export_that_contains_a_table_cannot_be_deployed() -> None:
+    export = "@read.export\n    def all(self) -> {}: return []"
+    with pytest.raises(InvalidBundle, match=r"annotation: export all: Box\.jobs is a Table"):
+        deployed(SOURCE.format(export.format("list[Box]")))
+    assert deployed(SOURCE.format(export.format("Table[Job]"))).declaration.exports

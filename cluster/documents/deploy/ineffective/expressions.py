@@ -66,7 +66,8 @@ def _roots(module: ModuleType, tree: ast.Module) -> Iterator[tuple[type | None, 
     for part in tree.body:
         cls = vars(module).get(part.name) if isinstance(part, ast.ClassDef) else None
         owner = cls if isinstance(cls, type) else None
-        for member in part.body if isinstance(part, ast.ClassDef) else [part]:
+        members = part.body if isinstance(part, ast.ClassDef) else [part]
+        for member in members:
             yield owner, member
             if isinstance(member, Definition):
                 yield from ((owner, each) for each in member.decorator_list)

@@ -22,7 +22,7 @@ class Harmless(Enum):
 
     UNSENDABLE_TABLE = (
         "A parameter, result or presence value whose type contains a `Table`",
-        "A call that would carry the table fails with an error, and changes nothing.",
+        "A call that would carry the table fails with an error, and changes nothing. Such an export is rejected.",
     )
     OMITTED_FILE = (
         "A file in `static/` that is not deployed",
