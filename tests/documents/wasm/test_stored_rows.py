@@ -1,0 +1,41 @@
+"""Tests that a table's policy holds for the rows in a module's result. tests/documents/typescript covers the other paths."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+
+from cluster.ids import Principal
+from tests.documents.wasm.auctions import ANN, ANSWER, MANIFEST, Auction
+
+BOB = Principal("bob", "acme")
+BID = {"bidder": "ann@acme", "cents": 5}
+
+
+def auction_with(key, **message):
+    fields = MANIFEST["fields"] | {"bids": {"type": "Table[Bid]", "key": key, "visible": "may_see"}}
+    return Auction(fields=fields, messages={"play": {**ANSWER, "result": "list[Bid]", **message}})
+
+
+def result(auction, who, *patch):
+    return json.loads(auction.play({"ok": [BID], "patch": patch}, who=who).answer)
+
+
+@pytest.mark.parametrize(("key", "name"), [("bidder", "ann@acme"), (None, "-"), (None, "0123456789abcdef")])
+@pytest.mark.parametrize(
+    ("message", "as_written", "as_stored"),
+    [({"reads": ["bids"]}, [], []), ({}, [], [BID]), ({"reads": ["bids"], "disclose": True}, [BID], [BID])],
+    ids=["read", "not read", "disclosed"],
+)
+def test_a_row_that_the_call_wrote_or_read_is_omitted(key, name, message, as_written, as_stored):
+    auction = auction_with(key, **message)
+    assert result(auction, BOB, {"op": "add", "path": f"/bids/{name}", "value": BID}) == as_written
+    assert result(auction, BOB) == as_stored
+    assert result(auction, ANN) == [BID]
+
+
+def test_the_rows_of_a_replaced_table_are_recognized():
+    assert result(auction_with("bidder"), BOB, {"op": "replace", "path": "/bids", "value": {"ann@acme": BID}}) == []
