@@ -309,8 +309,9 @@ class DocumentFrozen(RejectedError):
 
 
 class DocumentSuspended(RejectedError):
-    """The document's code was deployed by an earlier release, and serves nothing until its space is deployed again.
+    """The document is left with code that may not serve: its access rules are not the deployed ones, or are too old.
 
+    Its upgrade has failed, it is frozen, or an earlier release deployed the code. The message names the cause and the remedy.
     The document is intact, and can still be exported, replayed, repaired and erased. Its alarms, asks and messages wait.
     space: the name of the space.
     """
@@ -320,8 +321,8 @@ class PermissionDenied(RejectedError):
     """The document's access policy denied the request.
 
     by: the check that denied the request: `allow` (the handler's policy), `delete` (the delete handler), `listing` (the
-        policy for listing keys), `guests` (guests are not admitted) or `verdict` (the handler needs the verdict of another
-        document, which abstains). It is absent if the gate denied the request.
+        policy for listing keys), `feed` (an aggregate's feed policy), `guests` (guests are not admitted) or `verdict` (the
+        handler needs the verdict of another document, which abstains). It is absent if the gate denied the request.
     error_id: the ID of the traceback in the space's error log, if the gate or policy raised an exception.
     consumed: `yes` if the command was logged before it was denied, so the session must not reuse its sequence number.
     role: the role that the caller needs, if a secure cluster rejected an AdminService call.

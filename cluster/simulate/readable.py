@@ -24,6 +24,7 @@ from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, Position, Principal
+from cluster.node.core.clients.aggregates import WITHOUT_ROLE
 from cluster.simulate.connection import Connection
 from cluster.simulate.node import SimulatedNode
 from cluster.simulate.recording import BEGINNING, BODY, VIEW, Received
@@ -78,9 +79,8 @@ class Reader:
         core = self._node.core
         program = core.programs.get(core.metadata.space(space).code_hash)
         assert isinstance(program, DocumentProgram)
-        # A simulated cluster lets every client list keys and follow full feeds, but a secure one asks the class.
-        may_list = program.lists_to(self._who).admitted
-        if may_list:
+        # A simulated cluster lets every client list keys, but a secure one asks the class.
+        if program.lists_to(self._who):
             yield "keys", sorted(each.key for each in self._node.documents if each.space == space and self._exists(each))
         for name, aggregate in program.aggregates.items():
             yield f"result of {name}", self._read(Kind.QUERY, DocumentId(space, ""), name)
@@ -93,8 +93,7 @@ class Reader:
                     keys = [row["document"] for row in rows]
                     terms = {key: self._terms(DocumentId(space, key), aggregate.export, order.search) for key in keys}
                     yield f"searchable words and tags of {order.name}", terms
-            if may_list:
-                yield f"feed of {name}", self._feed(space, name)
+            yield f"feed of {name}", self._feed(space, name + WITHOUT_ROLE)
 
     def _exists(self, document: DocumentId) -> bool:
         return self._node.document(document).alive

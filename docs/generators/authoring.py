@@ -65,6 +65,7 @@ _GUIDES: Final = {
     "on.link": "together.md#links",
     "on.upgrade": "versions.md#upgrade-hooks",
     "read.export": "together.md#links",
+    "read.feed": "queries.md#who-may-follow-a-feed",
     "read.gate": "privacy.md",
     "read.http": "web.md",
     "read.listing": "privacy.md",

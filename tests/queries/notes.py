@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 USERS = ["alice@acme", "alice@acme2", "ben@acme"]
 LISTER = "lister@acme"
-"""The only principal that the `listing` policy admits."""
+"""The only principal that the `feed` policy admits."""
 TEAMS = {"red": USERS[:2], "red2": USERS[1:], "é": USERS}
 """The agents of each team."""
 KEYS = [f"note{number}" for number in range(16)]
@@ -109,10 +109,6 @@ class Note(Document):
     saved: Entry | None = field.private(None)
     draft: bool = field.private(False)
 
-    @read.listing
-    def may_list(self, who: Principal) -> bool:
-        return who.agent == "lister"
-
     @on.message
     def put(
         self, ctx: Command, rank: int, title: str, price: Decimal, weight: float, due: int | None,
@@ -135,6 +131,10 @@ class Note(Document):
 
 class Notes(Aggregate, source=Note.entry):
     gate = anyone
+
+    @read.feed
+    def may_follow(self, who: Principal) -> bool:
+        return who.agent == "lister"
 """
 
 

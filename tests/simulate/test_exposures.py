@@ -88,8 +88,9 @@ def test_the_table_finds_a_reader_that_skips_feeds(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.slow
-def test_keys_and_full_feeds_need_the_right_to_list(tmp_path: Path) -> None:
-    (tmp_path / "vault.py").write_text(Path(source.__file__).read_text().replace("    listing = anyone\n", ""))
+def test_keys_and_full_feeds_need_their_grants(tmp_path: Path) -> None:
+    text = Path(source.__file__).read_text()
+    (tmp_path / "vault.py").write_text(text.replace("    listing = anyone\n", "").replace("    feed = anyone\n", ""))
     unlisted = load(tmp_path / "vault.py")
     assert report(sent("key", unlisted)) == report(sent("feed", unlisted)) == ""
 

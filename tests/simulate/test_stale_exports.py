@@ -134,13 +134,13 @@ WIDENED = {
         GIFTS + '    all = measure.index(words="name")\n',
     ),
     "gate": (TOP.replace("    gate = anyone\n    total", FOR_BOSS), TOP),
-    "listing": (GIFTS, GIFTS.replace("    donor:", "    listing = anyone\n    donor:")),
+    "feed": (GIFTS, GIFTS + "    feed = anyone\n"),
     "field": (TOP.replace("name: str\n    cents: int", 'name: str = field.private("")\n    cents: int = 0'), TOP),
     "aggregate": (TOP.replace("class Gifts", "class Audit"), TOP),
 }
 """Code before and after a deployment that tells people more of the same export."""
 WIDENED_INDEXES = {"index": "Gifts.names", "search": "Gifts.all"}
-SAME_MEASURES, SAME_FEED = {"index", "search", "listing"}, {"top", "group", "index", "search"}
+SAME_MEASURES, SAME_FEED = {"index", "search", "feed"}, {"top", "group", "index", "search"}
 """The deployments after which these queries reveal only what they did before."""
 FAILING_HOOK = (
     "    @on.upgrade(since=1)\n    def fail(self, ctx: Command) -> None:\n        raise ValueError\n\n    @read.export"
@@ -155,12 +155,12 @@ def masked(source: str) -> str:
 def test_an_aggregate_that_exposes_more_omits_what_older_code_exported(define: Define, widened: str) -> None:
     before, after = WIDENED[widened]
     gift = define(HEAD + before).Gift.simulate()
-    fed = [change.value for change in gift.feed("Gifts", by="bob@acme")] if widened in SAME_FEED else [None]
+    fed = [change.value for change in gift.feed("Gifts")] if widened in SAME_FEED else [None]
     gift.restart()
     gift.deploy(define(masked(after)).Gift)
     found = gift.aggregate("Gifts", by="bob@acme")
     assert (found.complete, found.documents, found.left_out) == ((False, 1, 0) if widened in SAME_MEASURES else (False, 0, 1))
-    assert [change.value for change in gift.feed("Gifts", by="bob@acme")] == ([] if widened == "aggregate" else fed)
+    assert [change.value for change in gift.feed("Gifts")] == ([] if widened == "aggregate" else fed)
     if widened in WIDENED_INDEXES:
         page = gift.find(WIDENED_INDEXES[widened], by="bob@acme")
         assert (page.complete, page.rows, page.left_out) == (False, [], 1)
@@ -168,7 +168,7 @@ def test_an_aggregate_that_exposes_more_omits_what_older_code_exported(define: D
     gift.advance(timedelta(seconds=5))
     found = gift.aggregate("Gifts", by="bob@acme")
     assert (found.complete, found.documents, found.left_out, found.value["total"]) == (True, 1, 0, 5)
-    assert [change.value for change in gift.feed("Gifts", by="bob@acme")] == [{"name": "anonymous", "cents": 5}]
+    assert [change.value for change in gift.feed("Gifts")] == [{"name": "anonymous", "cents": 5}]
 
 
 def test_a_document_whose_upgrade_fails_stays_left_out(define: Define) -> None:

@@ -126,12 +126,14 @@ class Vault(Document, on_missing="create"):
 
 class Counts(Aggregate, source=Vault.summary):
     gate = anyone
+    feed = anyone
 
     total = measure.sum("counted")
 
 
 class Entries(Aggregate, source=Vault.entry):
     gate = anyone
+    feed = anyone
 
     mine = measure.index("value", of="reader")
     public = measure.index("reader")

@@ -1,4 +1,4 @@
-"""Gates that are evaluated without a document: the gate of an aggregate, and the policy for listing documents."""
+"""Gates that are evaluated without a document: an aggregate's gate and feed policy, and the policy for listing."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ GATE_DEPTH_MAX: Final = 64
 class StatelessGate:
     """An access policy that depends only on the principal, not on any document's state.
 
-    kind: `gate` or `listing`.
+    kind: `gate`, `feed` or `listing`.
     function: the policy, which takes (self, who).
     owner: the object passed as `self`.
     semantics: the bundle format of the policy's code (see meter.py).

@@ -23,18 +23,18 @@ class Box(Document):
 class Boxes(Aggregate, source=Box.row):
     gate = anyone
 """
-LISTING = "    @read.listing\n    def lists(self, who: Principal) -> bool: ..."
+FEED = "@read.feed\ndef follows(self, who: Principal) -> bool: ...\n"
 OPEN = "every = measure.index()\n"
 OWNED = "mine = measure.index(of='owner', words='team')\n"
 COUNT = "count = measure.count()\n"
 
 
-def program(measures, listing=""):
-    return loaded(SOURCE.format(listing) + indent(measures, "    "))
+def program(measures, members=""):
+    return loaded(SOURCE.format(members) + indent(measures, "    "))
 
 
-def boxes(measures, listing=""):
-    return program(measures, listing).aggregates["Boxes"]
+def boxes(measures):
+    return program(measures).aggregates["Boxes"]
 
 
 def test_only_the_indexes_without_owners_are_public():
@@ -43,11 +43,29 @@ def test_only_the_indexes_without_owners_are_public():
     assert (both.names_readers, boxes(OPEN).names_readers) == (True, False)
 
 
-def test_only_a_feed_needs_the_audience_of_the_listing():
-    listed = boxes(COUNT, LISTING)
-    unlisted = boxes(COUNT)
-    assert [listed.includes(unlisted.outline, feed=feed) for feed in (False, True)] == [True, False]
-    assert unlisted.includes(listed.outline, feed=True)
+def test_only_a_feed_needs_the_audience_of_the_feed_policy():
+    granted = boxes(COUNT + FEED)
+    closed = boxes(COUNT)
+    assert [granted.includes(closed.outline, feed=feed) for feed in (False, True)] == [True, False]
+    assert closed.includes(granted.outline, feed=True)
+
+
+def test_a_measure_named_feed_grants_nothing():
+    assert boxes("feed = measure.index()\n").feed is None
+
+
+@pytest.mark.parametrize(
+    ("measures", "members", "reason"),
+    [
+        (COUNT + FEED + "feed = anyone\n", "", "two feed policies"),
+        (COUNT + "def feed(self, who: Principal) -> bool: ...\n", "", "would grant nothing"),
+        (COUNT + FEED.replace(", who: Principal", ""), "", "signature"),
+        (COUNT, indent(FEED, "    "), "belongs to an aggregate"),
+    ],
+)
+def test_a_feed_policy_that_cannot_work_is_rejected(measures, members, reason):
+    with pytest.raises(InvalidBundle, match=reason):
+        program(measures, members)
 
 
 @pytest.mark.parametrize("measure", ["index(scope='team')", "index(allow=Box.sees)", "count(scope='team')"])

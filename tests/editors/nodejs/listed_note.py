@@ -31,5 +31,6 @@ class Note(YDocument):
 
 class Revisions(Aggregate, source=Note.revision):
     gate = anyone
+    feed = anyone
 
     notes = measure.count()

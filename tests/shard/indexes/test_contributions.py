@@ -57,7 +57,8 @@ def test_encodings_sort_like_their_values_and_none_is_a_prefix_of_another(name):
 FIELDS = "rank: Literal[1, 2]; cents: int; note: str; details: list[Detail]; owner: Principal; cost: int = field.private(0)"
 MEASURES = 'count = measure.count(); mine = measure.index("rank", of="owner")'
 POLICY = "@read.{}\n    def admits(self, who: Principal) -> bool: return who.agent == 'ann'"
-GATES, LISTINGS = (POLICY.format("gate"), "gate = anyone"), ("", POLICY.format("listing"), "listing = anyone")
+GATES = (POLICY.format("gate"), "gate = anyone")
+FEEDS = ("", POLICY.format("feed").replace("admits", "follows"), "feed = anyone")
 """Audiences, from the narrowest to the widest."""
 ALL = {"measures", "index", "feed"}
 CHANGES = {
@@ -99,12 +100,11 @@ def test_recursive_records_are_compared():
 
 
 def test_a_wider_audience_excludes_old_documents():
-    def declare_with(gate, listing):
-        source = SOURCE.replace("gate = anyone\n\n", f"gate = anyone\n    {LISTINGS[listing]}\n")
-        source = source.replace("gate = anyone\n    {measures}", f"{GATES[gate]}\n    {MEASURES}")
+    def declare_with(gate, feed):
+        source = SOURCE.replace("gate = anyone\n    {measures}", f"{GATES[gate]}\n    {FEEDS[feed]}\n    {MEASURES}")
         return Stage(source.format(fields=FIELDS, detail="size: int")).program.aggregates["Market"]
 
-    versions = {widths: declare_with(*widths) for widths in product(range(len(GATES)), range(len(LISTINGS)))}
-    for ((old_gate, old_listing), old), ((gate, listing), new) in product(versions.items(), repeat=2):
+    versions = {widths: declare_with(*widths) for widths in product(range(len(GATES)), range(len(FEEDS)))}
+    for ((old_gate, old_feed), old), ((gate, feed), new) in product(versions.items(), repeat=2):
         assert new.includes(old.outline) == new.includes(old.outline, "mine") == (gate <= old_gate)
-        assert new.includes(old.outline, feed=True) == (gate <= old_gate and listing <= old_listing)
+        assert new.includes(old.outline, feed=True) == (gate <= old_gate and feed <= old_feed)

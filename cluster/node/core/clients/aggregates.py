@@ -25,7 +25,7 @@ from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.core.clients.feeds import MergedChanges, mark_of
-from cluster.node.core.clients.listings import check_may_list
+from cluster.node.core.clients.listings import owns_space
 from cluster.node.core.clients.permits import Permit, Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.context import CoreContext
@@ -36,6 +36,9 @@ from cluster.shard.refusals import failure_for_clients
 
 MERGED_BYTES = 64 * 1024
 """The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
+
+WITHOUT_ROLE = "?"
+"""The suffix of an aggregate's name that waives the caller's role. The test kit uses it, because its cluster is plain."""
 
 Requester = tuple[int, int, Permit | None]
 """A client's request: its stream number, its operation ID, and its permit if the index is scoped."""
@@ -183,26 +186,32 @@ class Aggregates:
 
         Raises PermissionDenied, or an error from `find` or `DeclaredAggregate.page`.
         """
-        _, aggregate, index = self.find(query.space, query.aggregate)
+        name = query.aggregate.removesuffix(WITHOUT_ROLE)
+        _, aggregate, index = self.find(query.space, name)
         if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
         hides_count = aggregate.hides_count
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
-            return QueryKey(query.space, query.aggregate, query.page, "", public, hides_count=hides_count)
+            return QueryKey(query.space, name, query.page, "", public, hides_count=hides_count)
         page = aggregate.page(index, query.page)
         who = query.principal if page.personal else ""
-        return QueryKey(query.space, query.aggregate, query.page, who, scope=page.scope, hides_count=hides_count)
+        return QueryKey(query.space, name, query.page, who, scope=page.scope, hides_count=hides_count)
 
     def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
-        """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
-        try:
-            check_may_list(self._metadata, self._programs, self._gates, query.space, query.principal)
-        except PermissionDenied:
-            if not aggregate.has_public_index:
-                raise
+        """Whether the caller may not have the full feed. Raises PermissionDenied if there is no public one either."""
+        if not query.aggregate.endswith(WITHOUT_ROLE) and owns_space(self._metadata, query.space, query.principal):
+            return False
+        if self._gates.admits(aggregate.grants_feed, query.space, query.principal):
+            return False
+        if aggregate.has_public_index:
             return True
-        return False
+        raise PermissionDenied(
+            f"only owners and operators of {query.space} may follow this feed; to allow others, add a @read.feed to the "
+            "aggregate. Whoever it admits (every user, with `feed = anyone`) sees every key, and the public fields of every "
+            "document's export, regardless of `of`, `scope` and the documents' gates",
+            by="feed",
+        )
 
     def find(self, space: str, name: str) -> tuple[bytes, DeclaredAggregate, str]:
         """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.

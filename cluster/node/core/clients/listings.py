@@ -63,11 +63,15 @@ class Listing:
     foreign: bool = False
 
 
+def owns_space(metadata: MetadataCache, space: str, caller: str) -> bool:
+    """Return whether `caller` is an operator or an owner of a space."""
+    access = metadata.current.access
+    return not access.secure or access.allows(Principal.parse(caller), Role.OWNER, space)
+
+
 def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: StatelessGates, space: str, caller: str) -> None:
     """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises the errors of its code."""
-    access = metadata.current.access
-    who = Principal.parse(caller)
-    if not access.secure or access.allows(who, Role.OWNER, space):
+    if owns_space(metadata, space, caller):
         return
     program = programs.get(metadata.space(space).code_hash)
     if metadata.suspends(program):
@@ -75,9 +79,8 @@ def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: State
     if not gates.admits(program.lists_to, space, caller):
         raise PermissionDenied(
             f"only owners and operators may list the documents of {space}; to allow others, add a @read.listing below the "
-            "gate of its class. Whoever it admits (every user, with `listing = anyone`) sees all keys, and in feeds the public "
-            "fields of every document's export, regardless of `of` and the documents' gates. To give full control of the "
-            f"space instead, have an operator run: moot access grant {caller} owner:{space}",
+            "gate of its class. Whoever it admits (every user, with `listing = anyone`) sees all keys. To give full control of "
+            f"the space instead, have an operator run: moot access grant {caller} owner:{space}",
             by="listing",
         )
 

@@ -1,4 +1,4 @@
-"""Tests that a consumer without `listing` receives the documents of a public index and their removal, and no other key."""
+"""Tests that a consumer without `feed` receives the documents of a public index and their removal, and no other key."""
 
 from __future__ import annotations
 
@@ -186,4 +186,23 @@ def test_an_opened_gate_reveals_no_key_that_only_the_old_gate_showed() -> None:
 
 def test_personal_indexes_alone_allow_no_feed() -> None:
     _, consumer = secure(SOURCE.replace('    ranked = measure.index("rank")\n', ""))
-    assert failure_of(consumer.ask()).details["by"] == "listing"
+    assert failure_of(consumer.ask()).details["by"] == "feed"
+
+
+GRANTS = {
+    "listing": SOURCE.replace("    entry:", "    listing = anyone\n    entry:"),
+    "anyone": SOURCE + "    feed = anyone\n",
+    "policy": SOURCE + "    @read.feed\n    def indexer(self, who: Principal) -> bool: return who.agent == 'search'\n",
+    "failing": SOURCE + "    @read.feed\n    def indexer(self, who: Principal) -> bool: return 1 // 0 == 0\n",
+    "gated": RESTRICTED + "    feed = anyone\n",
+}
+
+
+@pytest.mark.parametrize(
+    ("grant", "followers"),
+    [("listing", []), ("anyone", ["search", "eve"]), ("policy", ["search"]), ("failing", []), ("gated", ["search"])],
+)
+def test_only_the_feed_policy_grants_the_full_feed(grant: str, followers: list[str]) -> None:
+    world, _ = secure(GRANTS[grant])
+    put(world.client(), "diary", "my diagnosis", None)
+    assert [who for who in ("search", "eve") if b"diagnosis" in Consumer(world, f"{who}@acme").ask().payload] == followers
