@@ -13,6 +13,8 @@ from cluster.documents.deploy.fingerprints.hashing import manifest_fingerprints
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.new_code import deployable
 from cluster.documents.deploy.wasm_loading import CompiledManifest, load_manifest, read_schema
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Settings
 from cluster.documents.stored_formats.rules import STRICT_SOURCE_MAPS
 from cluster.errors import InvalidBundle
 from tests.documents.wasm.auctions import ECHO, compiled
@@ -62,4 +64,6 @@ def test_a_chat_that_release_0_5_built_without_its_policy_cannot_be_deployed():
     module.discard()
     assert ["chatHandlers has no mayChat" in each for each in declaration.exposures] == [True]
     with pytest.raises(InvalidBundle, match=r"chat\.ts:1: policy: chatHandlers has no mayChat.*current moot-client"):
-        deployable(Mock(declaration=declaration, text="", place_of=lambda _: ("chat.ts", 1)))
+        deployable(
+            DocumentProgram(b"chat", declaration, Settings(), module.namespace, list, Mock(), lambda *_: ("chat.ts", 1), {})
+        )
