@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
+from itertools import islice
 from typing import Any, NamedTuple
 
 from cluster.documents import canonical_json
@@ -18,6 +19,7 @@ from cluster.documents.guards.origins import Origins
 from cluster.documents.meter import uncounted
 from cluster.documents.state import Record, StateRoot, StateType, Table
 from cluster.documents.state.node import Node
+from cluster.documents.state.operator_patch import END
 from cluster.documents.state.patches.patch import steps_of
 from cluster.documents.state.values.table import RowIdType, TableType
 
@@ -68,14 +70,15 @@ class StoredRows:
             return
 
         named = table._type.name_type
-        newest = reversed(table._items.values())
-        for (name,) in names:
-            if isinstance(named, RowIdType):
-                row = next(newest, None) if name == "-" else table._items.get(int(name, 16))
-            else:
-                row = table.get(named.from_wire_key(name))
-            if row is not None:
-                self.add(field, row)
+        rows = table._items
+        found: list[Record | None]
+        if not isinstance(named, RowIdType):
+            found = [table.get(named.from_wire_key(name)) for (name,) in names]
+        else:
+            found = [rows.get(int(name, 16)) for (name,) in names if name != END]
+            if [END] in names:  # such a row has a generated id, but is among the newest
+                found += islice(reversed(rows.values()), len(names))
+        self._rows.setdefault(field, []).extend(row for row in found if row is not None)
 
     def note(self, values: Iterable[object]) -> None:
         """Give each record in decoded values the origin of the row that it stands for."""

@@ -39,3 +39,8 @@ def test_a_row_that_the_call_wrote_or_read_is_omitted(key, name, message, as_wri
 
 def test_the_rows_of_a_replaced_table_are_recognized():
     assert result(auction_with("bidder"), BOB, {"op": "replace", "path": "/bids", "value": {"ann@acme": BID}}) == []
+
+
+def test_a_row_with_a_generated_id_is_found_before_one_with_a_chosen_id():
+    other = {"op": "add", "path": "/bids/0123456789abcdef", "value": {"bidder": "bob@acme"}}
+    assert result(auction_with(None), BOB, {"op": "add", "path": "/bids/-", "value": BID}, other) == []
