@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from msgspec import UNSET
@@ -16,19 +16,19 @@ def aggregate_class(
     name: str,
     given: declared.Aggregate,
     source: Callable[..., Any],
-    gate: Callable[..., bool],
+    policies: Mapping[str, Callable[..., bool]],
     module: str,
     policy_of: Callable[[str], Callable[..., bool]],
 ) -> type[Aggregate]:
     """Build the class for one aggregate. Raises TypeError or ValueError.
 
     source: the export to aggregate.
-    gate: a function marked as a gate.
+    policies: the marked gate and feed policy, by their names in the class.
     module: the value of the class's `__module__`.
     policy_of: returns the policy that a scoped index or measure names.
     """
     measures = {measured: _measure(one, policy_of) for measured, one in given.measures.items()}
-    return type(name, (Aggregate,), {"__module__": module, "-gate": gate, **measures}, source=source)
+    return type(name, (Aggregate,), {"__module__": module, **policies, **measures}, source=source)
 
 
 def _measure(given: declared.Measure, policy_of: Callable[[str], Callable[..., bool]]) -> Any:
