@@ -1,7 +1,7 @@
 """Detects subclass members that appear at least as restrictive as those they override, but would expose more.
 
 A field that only appears to be hidden causes new code to be rejected; for code of formats 1 to 3, `moot status` reports it.
-policies.py handles overrides of policies, and deploy/checks/dropped_policies.py those of handlers.
+policies.py handles overrides of policies, and deploy/ineffective/dropped_policies.py those of handlers.
 """
 
 from __future__ import annotations
