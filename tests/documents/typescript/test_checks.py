@@ -37,6 +37,7 @@ MISTAKES = {
     'it.get("/b", { run() {} }, { allow: isOwner })': "get ignores its last argument",
     "it.message({ allow: isOwner, allow: m.anyone, run() {} })": "this `allow` replaces",
     "it.aggregate(source, { measures: {} })": "`gate` is undefined",
+    "it.aggregate(source, { gate: m.anyone, feed: policies.feed, measures: {} })": "`feed` is undefined",
     INDEX % "of: policies.field": "`of` is undefined",
     INDEX % "scope: undefined": "`scope` is undefined",
     INDEX % "allow: undefined": "`allow` is undefined",
