@@ -6,6 +6,7 @@ feed.py            `moot space feed`
 deploy.py          `moot space deploy`, `rollback`, `retry`
 check.py           `moot space deploy --check`
 code.py            loads code on this machine, and fetches the code of a space
+earlier_code.py    what a deployment must consider if a space's code is from an earlier release
 restore_code.py    `moot space restore-code`
 rebuilding.py      rebuilds the bundles that a source may have given
 restore_fields.py  `moot space restore-fields`

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.documents.deploy.checks.wider_access import CONSENT, refusal
-from cluster.errors import PermissionDenied, UnknownSpace
+from cluster.errors import InvalidBundle, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
@@ -269,6 +269,22 @@ def test_a_project_of_format_5_gains_spaces_and_page_access_only_with_consent(cl
     assert cluster.moot("deploy --force --json").json["warnings"] == [space, pages]
     assert cluster.settings == {"search": {"page_spaces": ["wiki"]}}
     assert cluster.moot("deploy --json").json["warnings"] == []
+
+
+@pytest.mark.parametrize("command", ["deploy hall.py", "space deploy hall hall.py"])
+def test_a_check_names_the_narrowed_places_only_over_code_of_an_earlier_release(cluster, command):
+    source = cluster.folder / "hall.py"
+    handler = '    @read.http("/a")\n    def page(self, request: Request) -> str:\n        return request.query["a"]\n'
+    source.write_text(f"from moot import Request\n{HEAD}{empty('Hall')}{handler}")
+    cluster.code["hall"] = from_path(source).encode()
+    assert cluster.moot(f"{command} --check --json").json["warnings"] == []
+
+    cluster.code["hall"] = stored(from_path(source), 8).encode()
+    (warning,) = cluster.moot(f"{command} --check --json").json["warnings"]
+    assert warning.startswith("hall.py:6: `page` answers 400")
+
+    cluster.answers["DeploySpace"] = lambda request: InvalidBundle("this release does not read the format")
+    assert "`page` answers 400" in cluster.moot(f"{command} --check").out
 
 
 @pytest.mark.parametrize(

@@ -51,14 +51,23 @@ _UNCOMPARED: Final = _Flaw(
 
 def ineffective_checks(program: DocumentProgram) -> list[Finding]:
     """Return a finding for each check without effect, in every module of a Python bundle."""
-    sources = program.sources
-    definitions = Definitions(sources)
+    definitions = Definitions(program.sources)
     findings: list[Finding] = []
-    for module, tree in sources:
-        path = program.files[str(module.__file__)]
-        for cls, root in _roots(module, tree):
-            findings += _Checker(definitions, module, path, Scope(definitions, module, cls, root)).findings_in(root)
+    for module, path, root, scope in scopes_of(program, definitions):
+        findings += _Checker(definitions, module, path, scope).findings_in(root)
     return list(dict.fromkeys(findings))
+
+
+def scopes_of(program: DocumentProgram, definitions: Definitions) -> Iterator[tuple[ModuleType, str, ast.AST, Scope]]:
+    """Yield each scope of a Python bundle, after its module, its file and its root."""
+    for module, tree in definitions.sources:
+        for cls, root in _roots(module, tree):
+            yield module, program.files[str(module.__file__)], root, Scope(definitions, module, cls, root)
+
+
+def tested_in(node: ast.AST) -> list[ast.expr]:
+    """Return the expressions whose truth a node may test."""
+    return [each for condition in _conditions_of(node) for each in _alternatives(condition)]
 
 
 def _roots(module: ModuleType, tree: ast.Module) -> Iterator[tuple[type | None, ast.AST]]:
@@ -93,7 +102,7 @@ class _Checker:
     # Tests
 
     def _constant_tests(self, node: ast.AST) -> Iterator[tuple[ast.expr, _Flaw]]:
-        for tested in (each for condition in _conditions_of(node) for each in _alternatives(condition)):
+        for tested in tested_in(node):
             if flaw := _literal_truth(tested) or _truth_of(self._scope.infer(tested)):
                 yield tested, flaw
 

@@ -63,6 +63,7 @@ class Definitions:
     """The syntax of a bundle's functions and fields, which unlike their objects is the same with and without flows."""
 
     def __init__(self, sources: Sequence[tuple[ModuleType, ast.Module]]) -> None:
+        self.sources = sources
         self._parts: dict[tuple[str, str], tuple[ModuleType, ast.stmt]] = {}
         for module, tree in sources:
             for part in tree.body:

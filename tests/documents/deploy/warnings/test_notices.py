@@ -15,6 +15,7 @@ DEPLOYING = [
     *ROOT.glob("cli/project/deploy*.py"),
     ROOT / "cli/space/check.py",
     ROOT / "cli/space/deploy.py",
+    ROOT / "cli/space/earlier_code.py",
     ROOT / "node/admin/spaces/deployments.py",
     ROOT / "tools/devserver/development_node.py",
 ]

@@ -11,6 +11,7 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.admin.spaces import commits, restamps
 from cluster.node.core.clients.listings import check_may_list
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
+from cluster.tools.local.examples import example
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import Admin
 from tests.node.core.alarm_cluster import Worker
@@ -60,6 +61,10 @@ ADOPTING = """
     @on.adopt
     def adopt(self, ctx: Command, guest: Principal) -> None:
         pass
+"""
+OPTIONAL_FUNCTION = """
+    def rank(self, key=None) -> int:
+        return key(self.left) if key else self.left
 """
 VIEW_OF_ANYONE = """
     @read.view
@@ -223,6 +228,7 @@ OBSTACLES = {
     "other language": (lambda cluster: cluster.store(version(2), 3), "rules of release 0.3"),
     "rejected code": (lambda cluster: cluster.store(version(2) + VIEW_OF_ANYONE), r"note\.py:\d+"),
     "adoption": (lambda cluster: cluster.store(version(2).replace("=2)", "=2, guests=True)", 1) + ADOPTING), "whom the gate"),
+    "narrowed command": (lambda cluster: cluster.store(version(2) + OPTIONAL_FUNCTION), r"note\.py:\d+: `key` fails"),
     "rollout": (lambda cluster: cluster.store(version(2), plan={"percent": 10}), "moot space rollback note"),
     "rollback": (roll_back_without_return, "version above 2"),
 }
@@ -240,6 +246,13 @@ async def test_nothing_changes_if_one_space_cannot_be_restamped(obstruct, messag
     assert "fine" not in refused.value.message
     assert cluster.core.metadata.current == before
     assert cluster.run(Kind.READ)["right"] == 2
+
+
+async def test_an_example_is_restamped_although_its_ask_sends_a_guarded_row():
+    cluster = Cluster()
+    auction = stored(bundle.from_path(example("auction")).as_example(), 8).encode()
+    await cluster.call("DeploySpace", space="auction", bundle=auction, as_stored=True)
+    assert await cluster.call("FinishUpgrade") == {"changed": True}
 
 
 async def test_no_space_is_suspended_if_the_call_is_interrupted(monkeypatch):
