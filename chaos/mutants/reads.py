@@ -23,6 +23,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.proposals.roles.task import RoleTask
 from cluster.shard.reads.permit_table import PermitTable
 from cluster.shard.reads.reader import Reader
+from cluster.shard.reads.subscribers import Subscribers
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.keys import INDEX_MAX
 
@@ -166,3 +167,8 @@ def verdict_outlives_its_subscription(patch: Patch) -> None:
         original(task, permit, permit.verdict if verdict is None else verdict, *more)
 
     original = patch.set(RoleTask, "_decide", decide)
+
+
+@mutant("a source renews the leases of permits that it has yet to serve", episode("slow-revocations"), checker="verdicts")
+def lease_ignores_the_backlog(patch: Patch) -> None:
+    patch.set(Subscribers, "backlog", lambda subscribers, node: (0, []))

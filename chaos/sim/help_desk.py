@@ -205,12 +205,15 @@ class HelpDesk(Observer):
         if world.scenario.slow_views:
             self._add_bystanders(LEADS, ORGS, orgs)
             self._add_bystanders(PLODDERS, TICKETS, list(self._tickets))
+            self._await(lambda: not any(each.unseen for each in self._bystanders))  # so that their permits are served first
 
         self._agents = [_Agent(world, number, who) for number, who in enumerate((VETERAN, STRANGER, *TEMPS))]
         for agent in self._agents:
             agent.start()
             for key in self._tickets:
                 agent.open_page(key)
+        if world.scenario.slow_views:  # only a permit that is open can miss a removal
+            self._await(lambda: all(page.view for page in self._agents[-1].pages.values()))
 
     def _add_bystanders(self, principals: tuple[str, ...], space: str, keys: list[str]) -> None:
         for who in principals:
@@ -232,7 +235,10 @@ class HelpDesk(Observer):
         return next(key for key in keys if self.world.splits.shard_map.shard_of(space, key) == shard)
 
     def _await_replies(self) -> None:
-        if not self.world.run_until(self.world.now_ms + SETUP_MS, lambda: not self._waiting, 5.0):
+        self._await(lambda: not self._waiting)
+
+    def _await(self, condition: Callable[[], bool]) -> None:
+        if not self.world.run_until(self.world.now_ms + SETUP_MS, condition, 5.0):
             raise Violation("liveness", f"the help desk did not open within {SETUP_MS:.0f} ms")
 
     def begin(self) -> None:
@@ -242,11 +248,12 @@ class HelpDesk(Observer):
         self._repeat(self._act, ACT_EVERY_MS)
         self._repeat(self._ask, ASK_EVERY_MS)
         self._repeat(self._move, source.choice((500.0, SAFETY_MS)))
-        latest_ms = 50.0 if self.world.scenario.slow_views else SAFETY_MS / 3  # a later write would wait for the views
         for org in self._rosters:
+            if self.world.scenario.slow_views:
+                self._employ(org, self._rosters[org])  # so that the leader expects slow views at the first removal
             # The second agent stays away for longer than the bound. The first may also come and go within it.
             self._repeat(partial(self._toggle, org, TEMPS[0]), source.choice((300.0, 2_000.0)))
-            self.world.after(source.uniform(0.0, latest_ms), "step", partial(self._toggle, org, TEMPS[1]))
+            self.world.after(source.uniform(0.0, SAFETY_MS / 3), "step", partial(self._toggle, org, TEMPS[1]))
 
     def _repeat(self, step: Callable[[], None], mean_ms: float) -> None:
         at_ms = 0.0

@@ -21,23 +21,28 @@ from cluster.shard.scheduling.read_scheduler import VIEWS, ReadScheduler
 if TYPE_CHECKING:
     from chaos.sim.world import World
 
-LEADS: Final = tuple(f"lead{number}@sim" for number in range(6))
-PLODDERS: Final = tuple(f"plodder{number}@sim" for number in range(10))
+LEADS: Final = tuple(f"lead{number}@sim" for number in range(4))
+PLODDERS: Final = tuple(f"plodder{number}@sim" for number in range(16))
 """Agents who only keep their pages open, and on whom a policy may be slow to decide."""
-VIEW_COSTS_MS: Final = (60.0, 120.0, 240.0)
-POLICY_COSTS_MS: Final = (0.0, 100.0, 250.0)
+VIEW_COSTS_MS: Final = (100.0, 200.0)
+POLICY_COSTS_MS: Final = (0.0, 0.0, 80.0)
 
 
 class Bystander(SessionClient):
-    """A client session that watches documents, and ignores what it sees."""
+    """A client session that watches documents, and ignores what it sees.
+
+    unseen: the watches that have yet to receive a view.
+    """
 
     def __init__(self, world: World, number: int, principal: str) -> None:
         super().__init__(world, number)
         self.principal = principal
+        self.unseen: set[int] = set()
 
     def watch(self, space: str, key: str) -> None:
         self._ticket += 1
         self.watching[space, key] = self._ticket
+        self.unseen.add(self._ticket)
         self._step(WatchOpened(self._ticket, space, key))
 
     def leave(self) -> None:
@@ -47,6 +52,7 @@ class Bystander(SessionClient):
     def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | WatchEnded]) -> None:
         for each in happened:
             if isinstance(each, Changed):
+                self.unseen.discard(each.watch)
                 self.world.after(0.0, "call", self._consume, each.watch, each.delta.credit_bytes)
 
 

@@ -51,9 +51,11 @@ def test_a_ticket_logs_only_what_clients_send(checker):
         checker.entry_committed([LogCommand(CommandKind.LINK, "cases", "t", "", b"", SUBSCRIBER, b"", 0, 0, b"")])
 
 
+@pytest.mark.parametrize("episode", ["revocations", "slow-revocations"])
 @pytest.mark.parametrize("seeds", [2, pytest.param(60, marks=pytest.mark.extended)])
-def test_revocations_meet_their_bound(seeds):
-    totals = sweep(range(first_seed(), first_seed() + seeds), 1, drawn=REVOCATIONS.scenario)
-    assert not totals.failures, "\n".join(failure_lines(totals.failures[0], suite=REVOCATIONS))
+def test_revocations_meet_their_bound(episode, seeds):
+    suite = ROUTINES[episode]
+    totals = sweep(range(first_seed(), first_seed() + seeds), 1, drawn=suite.scenario)
+    assert not totals.failures, "\n".join(failure_lines(totals.failures[0], suite=suite))
     assert totals.marks["verdicts_admitted"]
     assert totals.marks["verdicts_denied"]

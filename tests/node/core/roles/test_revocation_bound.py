@@ -6,14 +6,18 @@ import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.clients import leases
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.leases import LeaseReply, LeaseRequest
+from cluster.shard.scheduling.read_scheduler import VIEWS
 from tests.node.core.roles.help_desk import ADMIN, AGENT, CUSTOMER, ORGS, TICKETS, HelpDesk, reason_of
 
 pytestmark = pytest.mark.slow
 BOUND_MS = 1_000
 OTHER = "bo@acme"
+PATIENT = CoreConfig(election_timeout_ms=2_500)
+"""Nodes that detect a partition too late for the bound."""
 SOURCE = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read
 
@@ -83,7 +87,7 @@ class Desk(HelpDesk):
     """A help desk at which AGENT and OTHER watch the ticket, from its leader. That node has no replica of the organization."""
 
     def __init__(self, guard):
-        super().__init__(SOURCE + GUARDS[guard], nodes=5, shards=3, registry=True)
+        super().__init__(SOURCE + GUARDS[guard], nodes=5, shards=3, registry=True, core=PATIENT)
         self.guard = guard
         self.employ(OTHER)
         self.lead(TICKETS, self.ticket, "n1")
@@ -221,6 +225,21 @@ def test_the_lease_of_a_link_ends_while_its_document_has_yet_to_store_a_late_upd
     desk.source.core.replica_changed(desk.source_replica, desk.world.now_ms)
     desk.world.run(BOUND_MS / 2)
     assert not desk.replica.fanout.documents
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_new_verdict_does_not_wait_behind_slow_views(is_busy):
+    desk = Desk("verdict")
+    org = (ORGS, desk.org)
+    reads = desk.source_replica.fanout.reads
+    reads.defer(org, lambda name, turn: False)
+    reads._queue.suspend(reads._flow(org, VIEWS), "a long round of views")
+    if is_busy:
+        reads.block(org)
+    read = desk.submit("new@acme", Kind.READ)
+    desk.world.run(100)
+    heal(desk)
+    assert reason_of(desk.client.reply_to(read)) == "PERMISSION_DENIED"
 
 
 def test_idle_verdicts_share_their_renewals_and_wake_no_shard():
