@@ -2,6 +2,7 @@
 
 An agent may be admitted from the moment that her appointment is sent, until `bound_ms` after her removal is acknowledged. After
 that, she must not see a state that was committed later, nor be admitted to an operation that she began later.
+The same holds under negation, and if the organization abstains.
 
 A removal logs nothing in a ticket, and permits and their subscriptions end once they are unused. `Replicas` checks that all
 replicas run a command with the same verdicts, because a handler stores them.
@@ -103,7 +104,7 @@ class Verdicts(Checker):
 
     def shown(self, who: str, key: str, view: dict[str, Any], began_ms: float) -> None:
         """Check a view of a ticket. began_ms: when its read or watch began."""
-        if "secret" in view or not view["is_open"]:
+        if "secret" in view or "memo" in view or not view["is_open"]:
             since_ms = max(began_ms, self._committed_ms.get(view["number"], 0.0))
             self.admitted(who, view["org"], since_ms, f"saw {view} of {key}")
 
