@@ -20,7 +20,7 @@ from chaos.checkers.configurations import is_quorum
 from chaos.checkers.history import Call, Name, Revision
 from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
-from cluster.foundation.session.operations import Consistency, Delta, Kind
+from cluster.foundation.session.operations import Delta, Kind
 from cluster.ids import NodeId
 from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.model.entries import CommandKind, LogCommand
@@ -77,8 +77,8 @@ class NewestCode(WorkloadChecker):
             self._since.setdefault((name, live.epoch + 1), {})[0] = version  # other replicas may be past an upgrade
 
     def asked(self, call: Call) -> None:
-        """Record the version that a linearizable read must reflect."""
-        if call.kind is Kind.READ and call.consistency == Consistency.LINEARIZABLE:
+        """Record the version that a read must reflect, whatever its consistency."""
+        if call.kind is Kind.READ:
             self._begin(call.number, call.name)
 
     def answered(self, call: Call) -> None:
@@ -94,7 +94,7 @@ class NewestCode(WorkloadChecker):
             self._shown((client, watch), self.world.watches.name_of(client, watch), (delta.epoch, delta.index))
 
     def _begin(self, asker: Hashable, name: Name) -> None:
-        deployed = self._deployed(name) if name[0] == SPACE else None
+        deployed = deployment_in_effect(self.world, self._codes, name) if name[0] == SPACE else None
         if deployed is not None:
             self._asked[asker] = deployed
         if name[0] == SPACE and (restart := self._since_restart())[1]:
@@ -107,7 +107,7 @@ class NewestCode(WorkloadChecker):
         if not (deployed or restart) or versions is None or self.world.divergences.differs(name, place[0]):
             return
         version = versions[max(index for index in versions if index <= place[1])]
-        now, wanted = self._deployed(name), 0
+        now, wanted = deployment_in_effect(self.world, self._codes, name), 0
         if deployed is not None and now is not None and now.nodes == deployed.nodes:
             wanted = min(deployed.version, now.version)
         if restart == self._since_restart() and self.world.now_ms < restart[0] + QUORUM_WAIT_MS / 2:  # clocks may run fast
@@ -122,20 +122,22 @@ class NewestCode(WorkloadChecker):
         starts = [self._starts[node.name] for node in self.world.nodes.values() if node.up] or [(0.0, 0)]
         return min(at_ms for at_ms, _ in starts), min(version for _, version in starts)
 
-    def _deployed(self, name: Name) -> _Deployed | None:
-        """The newest version to which any leader would upgrade a document. None if that is the initial version."""
-        running = [node for node in self.world.nodes.values() if node.up]
-        replicas = [replica for node in running for replica in node.core.replicas.values() if replica.cache.owns(*name)]
-        version = min(map(self._runnable, replicas), default=0)
-        if not version:
-            return None
-        return _Deployed(version, tuple((node.name, node.lives, node.core.programs.compilations.revision) for node in running))
 
-    def _runnable(self, replica: ShardReplica) -> int:
-        """The last consecutive version that a replica has compiled and knows a majority of its voters to have compiled."""
-        configuration, known = replica.raft.configuration, replica.services.programs.compilations
-        for version, code in enumerate(self._codes[1:]):
-            have = {member for member, node in configuration.places if known.has(node, code)}
-            if code not in known.own or not is_quorum(have, configuration):
-                return version
-        return len(self._codes) - 1
+def deployment_in_effect(world: World, codes: list[bytes], name: Name) -> _Deployed | None:
+    """The newest version to which any leader would upgrade a document. None if that is the initial version."""
+    running = [node for node in world.nodes.values() if node.up]
+    replicas = [replica for node in running for replica in node.core.replicas.values() if replica.cache.owns(*name)]
+    version = min((_runnable(replica, codes) for replica in replicas), default=0)
+    if not version:
+        return None
+    return _Deployed(version, tuple((node.name, node.lives, node.core.programs.compilations.revision) for node in running))
+
+
+def _runnable(replica: ShardReplica, codes: list[bytes]) -> int:
+    """The last consecutive version that a replica has compiled and knows a majority of its voters to have compiled."""
+    configuration, known = replica.raft.configuration, replica.services.programs.compilations
+    for version, code in enumerate(codes[1:]):
+        have = {member for member, node in configuration.places if known.has(node, code)}
+        if code not in known.own or not is_quorum(have, configuration):
+            return version
+    return len(codes) - 1

@@ -90,6 +90,7 @@ Clients and operators:
     placement.py            events for the placement controller
     late_deployment.py      deploys new code during the run
     rollouts.py             rolls out new code to some documents, then to all, and rolls it back
+    hidden_fields.py        hides a field that clients read, also through links and after a failed upgrade
     restamps.py             finishes an upgrade while code of an earlier release is in use
     renames.py              deploys versions that rename fields, and rolls them back
     old_code.py             deploys until a space's timeline no longer lists code that documents need

@@ -143,6 +143,7 @@ MARKS: dict[str, str] = {
     "sums_run": "a document received coalesced increments of a tally",
     "shards_divided": "a shard was split",
     "documents_rolled_back": "a document was rolled back to its previous code",
+    "reads_of_hidden_fields": "a document was read after a deployment had hidden one of its fields",
     "spaces_restamped": "an upgrade was finished while code of an earlier release was in use",
     "documents_suspended": "a document was suspended, because it could not leave the code of an earlier release",
     "renames_rolled_back": "a version that renames fields was rolled back",

@@ -49,6 +49,7 @@ from chaos.sim.days import (
 from chaos.sim.fault_plan import Theme, draw_faults, with_file_rot, with_index_rot
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
+from chaos.sim.hidden_fields import HIDES_FIELDS
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import OperatorTask
 from chaos.sim.operator_edits import CLOCK, STEPS
@@ -226,6 +227,7 @@ class Scenario:
     thaws: whether an operator thaws frozen documents.
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
+    hides_fields: whether an author hides a field that clients read (`chaos.sim.hidden_fields`).
     restamps: whether an operator finishes the upgrade from an earlier release (`chaos.sim.restamps`).
     renames: whether an operator renames fields and rolls that back (`chaos.sim.renames`).
     help_desk: whether tickets use the policies of organizations (`chaos.sim.help_desk`).
@@ -287,6 +289,7 @@ class Scenario:
     transfers: bool = False
     renames: bool = False
     restamps: bool = False
+    hides_fields: bool = False
     help_desk: bool = False
     slow_views: bool = False
     flooded: bool = False
@@ -437,6 +440,8 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
         scenario = replace(scenario, renames=streams.named("renames/whether").random() < RENAMES)
         scenario = replace(scenario, restamps=streams.named("restamps/whether").random() < RESTAMPS)
+        hides_fields = streams.named("hidden_fields/whether").random() < HIDES_FIELDS
+        scenario = replace(scenario, hides_fields=hides_fields and not scenario.restamps)  # new code needs a finished upgrade
         if streams.named("help desk/whether").random() < help_desk.SHARE:
             scenario = with_help_desk(scenario)
     if theme is not Theme.LEASES:

@@ -11,7 +11,17 @@ from chaos.checkers.verdicts import ORGS, TICKETS
 from chaos.checkers.violation import Violation
 from chaos.plans import journal
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
-from chaos.sim import counted_work, overload, random_documents, renames, restamps, transfers, uploading, wasm_residue
+from chaos.sim import (
+    counted_work,
+    hidden_fields,
+    overload,
+    random_documents,
+    renames,
+    restamps,
+    transfers,
+    uploading,
+    wasm_residue,
+)
 from chaos.sim.disasters import traffic
 from chaos.sim.privacy import spaces as privacy_spaces
 from chaos.sim.world import SPACES, World
@@ -25,6 +35,8 @@ OPTIONAL_SPACES = (
     *transfers.SPACES,
     renames.SPACE,
     restamps.SPACE,
+    hidden_fields.SPACE,
+    hidden_fields.LINKING_SPACE,
 )
 """Deployed only if the scenario uses them. A focused run treats all spaces that way."""
 WARM_UP_MS = 30_000.0
@@ -84,6 +96,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
     asked |= set(transfers.SPACES) if world.scenario.transfers else set()
     asked |= {restamps.SPACE} if world.scenario.restamps else set()
+    asked |= {hidden_fields.SPACE, hidden_fields.LINKING_SPACE} if world.scenario.hides_fields else set()
     asked |= {renames.SPACE} if world.scenario.renames else set()
     asked |= {ORGS, TICKETS} if world.scenario.help_desk else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()

@@ -190,3 +190,7 @@ def reworded(exception: str, message: str) -> str:
 def _pattern(template: str) -> re.Pattern[str]:
     """Placeholders are bounded, because a client can make a message long, and matching must not become quadratic."""
     return re.compile("(.{1,300}?)".join(map(re.escape, template.split("{}"))))
+
+
+STRANDED: Final = "is suspended, and perhaps other documents"
+"""The words by which `moot status` recognizes a node's report of a document that cannot reach the deployed code."""

@@ -4340,9 +4340,7 @@ class ListSpacesRequest(_message.Message):
 
     WITH_EXPOSURES_FIELD_NUMBER: _builtins.int
     with_exposures: _builtins.bool
-    """Whether to populate `ListSpacesResponse.exposures`. To populate it, the node may have to compile code that older releases
-    deployed.
-    """
+    """Whether `ListSpacesResponse.exposures` includes the code that older releases deployed, which the node may have to compile."""
     def __init__(
         self,
         *,
@@ -4370,7 +4368,9 @@ class ListSpacesResponse(_message.Message):
 
     @_builtins.property
     def exposures(self) -> _containers.RepeatedCompositeFieldContainer[Global___Exposure]:
-        """The reports of code from earlier releases, sorted by space. Empty unless the request set `with_exposures`."""
+        """The spaces in which this node has met a suspended document since their last deployment. If the request set
+        `with_exposures`, the reports of code from earlier releases follow, sorted by space.
+        """
 
     def __init__(
         self,
@@ -4388,7 +4388,7 @@ Global___ListSpacesResponse: _TypeAlias = ListSpacesResponse  # noqa: Y015
 
 @_typing.final
 class Exposure(_message.Message):
-    """A report that a space has code in the bundle format of an earlier release."""
+    """A report that a space has code in the bundle format of an earlier release, or a document that cannot reach the deployed code."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4397,7 +4397,9 @@ class Exposure(_message.Message):
     space: _builtins.str
     """The name of the space."""
     what: _builtins.str
-    """The rules that the code has and whether it is suspended, or a declaration that those rules do not enforce."""
+    """The rules that the code has and whether it is suspended, a declaration that those rules do not enforce, or why a document
+    is suspended and what ends that.
+    """
     def __init__(
         self,
         *,

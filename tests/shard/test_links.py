@@ -20,6 +20,7 @@ from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
 from tests.documents.handlers.linked import SOURCE, Linked
+from tests.shard.proposals.documents import unfiltered
 
 
 class Memory(dict[tuple[str, str], Any]):
@@ -28,7 +29,7 @@ class Memory(dict[tuple[str, str], Any]):
     held = recovered = busy = ()
 
     def make_task(self) -> Links:
-        return Links(self, Damage(), AccessChecks(), NO_OBSERVER)
+        return Links(self, Damage(), AccessChecks(), NO_OBSERVER, unfiltered)
 
     def living(self) -> list[Any]:
         return list(self.values())
@@ -57,7 +58,7 @@ class Memory(dict[tuple[str, str], Any]):
         links.uses, links.has_value = NO_LINK_USES, lambda source: False
         instance = SimpleNamespace(links=links)
         live = SimpleNamespace(
-            id=DocumentId("room", key), epoch=1, upgraded_index=0, frozen="", code_hash=b"", instance=instance
+            id=DocumentId("room", key), epoch=1, upgraded_index=0, frozen="", code_hash=b"", program=None, instance=instance
         )
         self["room", key] = live
         return live

@@ -9,7 +9,7 @@ from datetime import timedelta
 
 import pytest
 
-from cluster.errors import InvalidBundle, InvalidRequest
+from cluster.errors import DocumentSuspended, InvalidBundle, InvalidRequest
 from cluster.replay.dropped_values import regained
 from cluster.shard.model.code.rollbacks import RollbackEffects
 from tests.seeds import share
@@ -128,6 +128,16 @@ def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> Non
         board.deploy(define(flat(2, "a", "x")).Board)
     with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
         board.deploy(define(flat(3, "b<a")).Board)
+
+
+def test_a_rollback_warns_if_it_suspends_documents(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    board.deploy(define(flat(2, "a", "x", kind="str | None", default="None")).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    assert "suspended" in board.rollback().warnings[-1]
+    with pytest.raises(DocumentSuspended):
+        ann.view()
 
 
 def test_withdrawn_code_can_be_deployed_again(define: Define) -> None:

@@ -19,7 +19,14 @@ SUCCESSOR: Final = "caroline@acme"
 """Longer than `DISMISSED`, so that the new staff list does not fit into a full document."""
 KEYS: Final = ("control", "first", "second")
 STATE_BYTES_MAX: Final = 2048
-DENIALS: Final = ("PERMISSION_DENIED", "HANDLER_REFUSED", "UNAVAILABLE", "DOCUMENT_FROZEN", "BALANCE_EXHAUSTED")
+DENIALS: Final = (
+    "PERMISSION_DENIED",
+    "HANDLER_REFUSED",
+    "UNAVAILABLE",
+    "DOCUMENT_FROZEN",
+    "DOCUMENT_SUSPENDED",
+    "BALANCE_EXHAUSTED",
+)
 """The errors with which a request may fail closed."""
 PATIENCE_S: Final = 60
 """The simulated time for which a request may wait for the source."""

@@ -17,7 +17,7 @@ from chaos.sim.disasters.injector import LOOK_S, DisasterInjector
 from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import DisasterWorld
-from cluster.errors import DocumentFrozen
+from cluster.errors import DocumentFrozen, DocumentSuspended
 from cluster.node.core.snapshot.history import IN_VAIN_PATIENCES
 
 NOTICE_MS = 4_000.0
@@ -112,7 +112,9 @@ class _Phases:
     async def _probe(self, key: str) -> str:
         """Return why a document rejects commands, or "" if it accepts them or is frozen after an isolation or aborts."""
         failure = (await self._traffic.send(key, "note", self._traffic.next_number())).failure
-        if failure is None or (failure.reason == DocumentFrozen.reason and self._world.freezes_documents):
+        if failure is None or (
+            failure.reason in (DocumentFrozen.reason, DocumentSuspended.reason) and self._world.freezes_documents
+        ):
             return ""
         return f"{key} accepts no commands: {failure.message}"
 

@@ -24,12 +24,13 @@ from cluster.documents.api.newer_values import without_unknown
 from cluster.documents.api.policies import Mistake
 from cluster.documents.handlers.author_errors import returned_by
 from cluster.documents.handlers.context import NOTHING, Maybe
-from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD
+from cluster.documents.handlers.links import KEYS_MAX, KEYS_STEPS_MAX, LINKS_FIELD, WITHHELD
 from cluster.documents.handlers.messages import target_of
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.state import StateType
 from cluster.documents.state.blob_store import holds_blobs
 from cluster.documents.stored_formats.allowed_modules import require_option
+from cluster.documents.stored_formats.rules import WITHHELD_LINK_FIELDS
 from cluster.errors import InvalidName
 from cluster.ids import Position, Principal, check_space
 
@@ -166,6 +167,8 @@ class Linked:
 
     def misfit(self, body: bytes) -> str:
         """Explain why a received value does not match the link's type, or return "" if it does. A mismatch reads as empty."""
+        if body.startswith(WITHHELD):
+            return _why_withheld(body)
         try:
             _read(self.type, body)
         except _UNFIT as error:
@@ -177,6 +180,11 @@ class Linked:
             return NOTHING
         position = Position(received.epoch, received.index)
         return _Arrived(self.type, received.value, position) if received.value else Maybe(position=position)
+
+
+def _why_withheld(body: bytes) -> str:
+    (fields,) = canonical_json.decode(body).values()
+    return f"the link's source hides fields that this code would show ({fields}): give its record the source's markers"
 
 
 def _read(kind: StateType, body: bytes) -> Any:
@@ -198,9 +206,11 @@ class _Arrived(Maybe[Any]):
 
     @cached_property
     def _moot_read(self) -> Maybe[Any]:
-        """The decoded value, or an empty Maybe if the source's code exports an incompatible type."""
+        """The decoded value, or an empty Maybe if the source's code exports an incompatible type. Raises LookupError."""
         body = vars(self)["_moot_body"]
         charge_items(len(body))
+        if body.startswith(WITHHELD) and METER.semantics >= WITHHELD_LINK_FIELDS:
+            raise LookupError(_why_withheld(body))
         try:
             return Maybe(_read(vars(self)["_moot_type"], body), True)
         except _UNFIT:

@@ -3,7 +3,7 @@
 The values are stored in a hidden state field and journaled like any other field, so the digest chain, snapshots, replay and
 upgrades include them. Document code cannot access the field, and views never show it. The shard leader subscribes to the linked
 sources and logs their updates. The state alone determines whether an update is applied: its source must currently be linked,
-and it must be newer than the stored value. Late or duplicate updates from any leader are therefore harmless.
+and it must be newer than the stored value, or correct it. Late or duplicate updates from any leader are therefore harmless.
 
 A source is named `space.export/key`. If the space is omitted, it is the document's own.
 
@@ -21,12 +21,13 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 
 from cluster.documents.meter import charge, charge_items
 from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_spec
+from cluster.documents.stored_formats.rules import WITHHELD_LINK_FIELDS
 from cluster.errors import InvalidPayload, NotArmed
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import Channel
     from cluster.documents.declaration.links import Linked
-    from cluster.documents.runtime import LinkUses
+    from cluster.documents.runtime import LinkFilter, LinkUses
     from cluster.documents.views.evaluator import Evaluator
 
 LINKS_FIELD: Final = "-links"
@@ -39,6 +40,8 @@ KEYS_STEPS_MAX: Final = 10_000
 """The step budget for computing the keys of a link."""
 SPARE_BYTES: Final = 1024 * 1024
 """How far updates may take a document beyond its size limit. A full document would otherwise keep admitting by an old copy."""
+WITHHELD: Final = b'{"-withheld":'
+"""The start of a copy that stands for a value which the document may not have (see views/withheld_fields.py)."""
 
 
 class Received(Record):
@@ -96,6 +99,11 @@ def decode_update(payload: bytes) -> Update:
         raise InvalidPayload(f"invalid link update: {error}") from None
 
 
+def withheld_copy(fields: list[str]) -> bytes:
+    """Return the copy that replaces a value because of these fields."""
+    return b"%b%b}" % (WITHHELD, msgspec.json.encode(", ".join(fields)))
+
+
 def link_fields(*, has_handlers: bool) -> dict[str, FieldSpec]:
     """The hidden fields of classes with links: the received values by source, and a flag for `@on.link` handlers."""
     fields = {LINKS_FIELD: field_spec(LINKS_FIELD, dict[str, Received], owner=Received)}
@@ -107,14 +115,17 @@ def link_fields(*, has_handlers: bool) -> dict[str, FieldSpec]:
 class DocumentLinks:
     """The subscriptions of one document to the exports of others, and their latest values. Implements `runtime.Links`."""
 
-    __slots__ = ("_evaluator", "_links", "_revision", "_root", "_wanted", "uses", "wakes")
+    __slots__ = ("_evaluator", "_links", "_revision", "_root", "_semantics", "_wanted", "uses", "wakes")
 
-    def __init__(self, root: StateRoot, evaluator: Evaluator, links: tuple[Linked, ...], uses: LinkUses) -> None:
+    def __init__(
+        self, root: StateRoot, evaluator: Evaluator, links: tuple[Linked, ...], uses: LinkUses, semantics: int
+    ) -> None:
         self.uses = uses
         """See runtime.Links."""
         self._root = root
         self._evaluator = evaluator
         self._links = links
+        self._semantics = semantics
         self._wanted: dict[str, None] = {}
         self._revision = -1
         """The state revision for which `_wanted` was computed."""
@@ -201,7 +212,10 @@ class DocumentLinks:
         else:
             now = (update.epoch, update.index)
             before = (held.epoch, held.index)
-            news = now > before or (now == before and update.present != bool(held.value))
+            differs = update.present != bool(held.value)
+            if self._semantics >= WITHHELD_LINK_FIELDS:
+                differs = value_of(update) != held.value
+            news = now > before or (now == before and differs)
         if not news:
             raise NotArmed(f"the update from {update.link} is not newer than the stored value")
         return update
@@ -216,6 +230,15 @@ class DocumentLinks:
             return False
         held = self._received.get(update.link)
         return held is None or held.value != value_of(update)
+
+    def corrections(self, withheld: LinkFilter) -> list[bytes]:
+        """See runtime.Links."""
+        updates = []
+        for source in self.wanted:
+            held = self._received.get(source)
+            if held is not None and (value := withheld.apply(source, held.value)) != held.value:
+                updates.append(Update(source, held.epoch, held.index, present=True, value=Raw(value), overdraws=True))
+        return [msgspec.json.encode(each) for each in updates]
 
     def unlinked_sources(self) -> list[str]:
         """Return the sources that have a value but are no longer linked. Call this only between commands. Raises Runaway."""

@@ -1,7 +1,12 @@
-"""Refuses operations on documents whose code is suspended (`MetadataCache.suspends`).
+"""Refuses operations on documents whose code may not serve.
 
-Such a document runs only upgrades and the commands of operators. An operation never shares an entry with the upgrade that ends
-the suspension, because it would run on the old code if the upgrade failed.
+A document is *suspended* if its code has an earlier format (`MetadataCache.suspends`), or if it is *stranded*: it cannot reach
+the deployed code, and that code has other access rules. If only message handlers differ, only their messages are refused.
+
+Such a document runs only upgrades and the commands of operators. A client's command never runs on the old code because the
+upgrade before it has failed: the leader does not propose it, or apply rejects it (`upgrades.check_not_overtaken`).
+
+Operations also wait while a link holds a field that its source hides, until the leader has logged the corrected copy.
 
 Invariant: suspension determines what leaders propose and replicas serve. Apply ignores it, so logged commands always replay.
 """
@@ -10,8 +15,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.errors import ClusterError, DocumentSuspended, Unavailable
+from cluster.documents.runtime import EVERYTHING
+from cluster.errors import ClusterError, CodeMissing, DocumentSuspended, Unavailable
+from cluster.errors.wording import STRANDED
 from cluster.shard.apply.upgrades import next_code
+from cluster.shard.model.code.link_filters import link_filter
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import DOCUMENTS
@@ -19,6 +27,8 @@ from cluster.shard.model.metadata_cache import MetadataCache
 
 UPGRADE_RETRY_MS: Final = 10
 SUSPENDED_RETRY_MS: Final = 1_000
+
+_UNCHANGED: Final[frozenset[str]] = frozenset()
 
 
 def awaits_upgrade(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache) -> bool:
@@ -28,20 +38,90 @@ def awaits_upgrade(live: LiveDocument, metadata: MetadataCache, programs: Progra
 
 
 def upgrading_error() -> Unavailable:
-    """Return the error for an operation that must be retried once its document has left suspended code."""
-    return Unavailable("the document is being upgraded from the code of an earlier release", retry_after_ms=UPGRADE_RETRY_MS)
+    """Return the error for an operation that must be retried once its document follows the deployed code."""
+    return Unavailable("the document is catching up with a deployment", retry_after_ms=UPGRADE_RETRY_MS)
 
 
-def suspended_error(space: str, principal: str = "") -> ClusterError:
+def suspended_error(space: str, principal: str = "", message: str = "") -> ClusterError:
     """Return the error for an operation on suspended code. Other documents must retry, or their messages would be lost."""
-    message = f"the code was deployed by an earlier release, and is suspended; deploy {space} again"
+    message = message or f"the code was deployed by an earlier release, and is suspended; deploy {space} again"
     if principal.endswith(DOCUMENTS):
         return Unavailable(message, retry_after_ms=SUSPENDED_RETRY_MS)
     return DocumentSuspended(message, space=space)
 
 
-def refusal(live: LiveDocument, principal: str, metadata: MetadataCache, programs: ProgramCache) -> ClusterError:
-    """Return the error for an operation on a document whose code is suspended."""
-    if awaits_upgrade(live, metadata, programs):
+def suspends(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache) -> bool:
+    """Return whether a document may run no code at all, or this node cannot tell yet."""
+    try:
+        return metadata.suspends(live.program) or EVERYTHING in _changed_outlets(live, metadata, programs)
+    except CodeMissing:
+        return True
+
+
+def refusal(
+    live: LiveDocument, metadata: MetadataCache, programs: ProgramCache, principal: str = "", channel: str | None = ""
+) -> ClusterError | None:
+    """Return the error for an operation on a document that may not serve it, or None if it may.
+
+    channel: the name of the message, or None if the operation may call any handler.
+    """
+    is_old = metadata.suspends(live.program)
+    try:
+        is_suspended = is_old or _is_refused(_changed_outlets(live, metadata, programs), live, channel)
+        if not is_suspended and not _has_exposed_links(live, metadata, programs):
+            return None
+    except CodeMissing:
         return upgrading_error()
-    return suspended_error(live.id.space, principal)
+
+    if not (is_suspended or live.frozen) or awaits_upgrade(live, metadata, programs):
+        return upgrading_error()
+    message = "" if is_old else _explain(live, metadata)
+    return suspended_error(live.id.space, principal, message)
+
+
+def _is_refused(changed: frozenset[str], live: LiveDocument, channel: str | None) -> bool:
+    if not changed or EVERYTHING in changed:
+        return bool(changed)
+    return not live.frozen and (channel is None or channel in changed)  # a frozen document has its own error for messages
+
+
+def _changed_outlets(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache) -> frozenset[str]:
+    """Return `Program.changed_by` the deployed code, if a document cannot reach that code. Raises CodeMissing."""
+    is_stuck = live.upgrade_failed or live.frozen
+    if not is_stuck and (live.id.space, live.code_hash) in metadata.standing:
+        return _UNCHANGED
+    space = metadata.find_space(live.id.space)
+    if space is None or not live.alive or (not is_stuck and awaits_upgrade(live, metadata, programs)):
+        return _UNCHANGED
+
+    if space.lists(live.code_hash):
+        is_behind = bool(space.codes_after(live.code_hash, live.id.key))
+    else:  # it may also be newer than this node's metadata
+        is_behind = metadata.unlisted.version_of(live.code_hash, programs) < space.version_max
+    if not is_behind:
+        return _UNCHANGED
+    return programs.changed_outlets(live.code_hash, space.code_for(live.id.key))
+
+
+def _has_exposed_links(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache) -> bool:
+    links = None if live.instance is None else live.instance.links
+    if links is None or live.program is None:
+        return False
+    withheld = link_filter(metadata, programs, live.id.space, live.program)
+    return withheld is not None and bool(links.corrections(withheld))
+
+
+def _explain(live: LiveDocument, metadata: MetadataCache) -> str:
+    """Return the cause and the remedy for a stranded document, and remember them for `moot status`."""
+    space = live.id.space
+    start = "the document is suspended, because the deployed code has other access rules and"
+    if live.frozen:  # `moot status` lists it as frozen
+        return f"{start} the document is frozen; an operator must thaw it"
+    if live.upgrade_failed:
+        cause = "its upgrade has failed"
+        remedy = f"fix the hook (moot space errors {space}) and deploy it, or run: moot space rollback {space}"
+    else:
+        cause = "no upgrade leads to that code"
+        remedy = f"deploy a higher version of {space} that keeps the document's fields"
+    metadata.stranded[space] = f"{live.id} {STRANDED}: {cause}, and the access rules have changed; {remedy}"
+    return f"{start} {cause}; {remedy}"

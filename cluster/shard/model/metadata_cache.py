@@ -53,6 +53,10 @@ class MetadataCache:
         """The spaces that retire the keys of deleted documents, because they decide for a space that may ask them."""
         self.hosts: dict[str, str] = {}
         """The space of each assigned host name."""
+        self.standing: frozenset[tuple[str, bytes]] = frozenset()
+        """The spaces and code hashes whose latest deployment is listed and not withdrawn."""
+        self.stranded: dict[str, str] = {}
+        """For `moot status`, the cause and remedy for each space that has had a stranded document since its deployment."""
         self.on_deployed: Callable[[str], None] = lambda space: None
         """Called with each space whose code has changed, or that was deleted."""
 
@@ -94,7 +98,12 @@ class MetadataCache:
             self._spaces = {space.name: space for space in metadata.spaces}
             for name, space in before.items():
                 if self._spaces.get(name) != space:
+                    self.stranded.pop(name, None)
                     self.on_deployed(name)
+            withdrawn = {
+                (space.name, each.code_hash): each.withdrawn for space in metadata.spaces for each in space.all_deployments
+            }
+            self.standing = frozenset(code for code in withdrawn if not withdrawn[code])
             self._compilations.keep(self.codes)
             self.unlisted.timelines_changed()
 

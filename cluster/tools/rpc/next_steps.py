@@ -59,7 +59,7 @@ NEXT_STEPS: Final = {
     "KEY_RETIRED": "use another key, or bring the document back: moot space restore SPACE --key KEY --at TIME",
     "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
-    "DOCUMENT_SUSPENDED": "deploy the source of the space with this release; moot space show lists failed upgrades",
+    "DOCUMENT_SUSPENDED": "deploy the space again, or roll it back; moot space show lists failed upgrades",
     "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "see an example: moot space explain CODE",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, and --dry-run previews the patch",

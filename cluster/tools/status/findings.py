@@ -122,6 +122,8 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
     for texts in frozen_warnings(data.get("frozen", ())):
         yield finding("warning", "frozen", *texts)
+    for row in data.get("suspensions", ()):
+        yield finding("warning", "suspended", row["what"], f"moot space show {row['space']}")
     for texts in failure_warnings(data.get("failing_spaces", ())):
         yield finding("warning", "failed_commands", *texts)
 

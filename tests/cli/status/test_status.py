@@ -11,6 +11,7 @@ import pytest
 
 from cluster.client import HandshakeFailed
 from cluster.errors import NotLeader, Unavailable
+from cluster.errors.wording import STRANDED
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import size
 from cluster.shard.map.hashing import HASH_SPACE
@@ -49,6 +50,15 @@ async def test_a_space_with_old_code_is_named_with_its_remedy(second, remedy, tm
     assert finding["text"] == f"space board: one; {second}"
     assert remedy in finding["next"]
     assert data["healthy"]
+
+
+async def test_a_suspended_document_is_reported_by_any_node(tmp_path: Path) -> None:
+    what = f"board/a {STRANDED}: its upgrade has failed"
+    async with scripted("n1", "n2") as nodes:
+        well(nodes)
+        nodes[1].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": what}]}]
+        data = (await typed(nodes, tmp_path, "--json")).json
+    assert [(each["about"], each["text"]) for each in data["findings"]] == [("suspended", what)]
 
 
 async def test_unknown_values_are_null_and_never_zero(tmp_path: Path) -> None:

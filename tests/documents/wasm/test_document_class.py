@@ -12,7 +12,7 @@ from cluster.documents.http.requests import Request, encode_request
 from cluster.documents.runtime import HTTP_CHANNEL, Code, Invocation
 from cluster.errors import InvalidBundle
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, Principal
 from tests.documents.wasm.auctions import ANN, PUPPET, compiled
 from tests.stored_bundles import stored
 
@@ -106,6 +106,15 @@ def test_measures_take_their_options_and_scopes():
         "mine": (False, "a"),
     }
     assert list(sizes.total().result()["value"]) == ["total"]
+
+
+@pytest.mark.parametrize(
+    ("feed", "followers"), [({}, []), ({"feed": "anyone"}, ["ann", "bob"]), ({"feed": "who == 'bob@acme'"}, ["bob"])]
+)
+def test_an_aggregate_grants_its_feed_by_a_condition(feed, followers):
+    aggregates = {"Sizes": {"source": "row", "gate": "anyone", "measures": {"feed": {"kind": "count"}}, **feed}}
+    sizes = load(9, exports={"row": {"result": "Row"}}, aggregates=aggregates).aggregates["Sizes"]
+    assert [who for who in ("ann", "bob") if sizes.grants_feed(Principal(who, "acme"))] == followers
 
 
 def test_identify_receives_each_claim_and_may_read_any_role():

@@ -35,6 +35,7 @@ from cluster.tools.local.examples import example
 from tests.counting import count_lines
 from tests.node.core.tally import TallyLoader
 from tests.shard.parts import Parts, with_tally
+from tests.shard.proposals.documents import unfiltered
 
 A = DocumentId("tally", "a")
 
@@ -297,11 +298,12 @@ def test_a_state_that_does_not_load_is_corruption() -> None:
             parts.traces,
             parts.batcher.admits_recipient,
             int,
+            lambda live: False,
         )._available(("tally", "bob@acme"), _Queue(OrderedDict(a=None)), parts.cache.begin_slice()),
         lambda parts: Connections(parts.cache, parts.damage, parts.fanout, WaitingWatches(), GRACE_MS, lambda *_: None)._find(
             ("tally", "a")
         ),
-        lambda parts: Links(parts.cache, parts.damage, parts.checks, NO_OBSERVER)._find(("tally", "a"), 0.0),
+        lambda parts: Links(parts.cache, parts.damage, parts.checks, NO_OBSERVER, unfiltered)._find(("tally", "a"), 0.0),
         lambda parts: PendingWorkScanner(parts.cache, parts.damage, lambda after, most: [], lambda: [("tally", "a")]).take(0.0),
         lambda parts: (parts.cache.touch(("tally", "a")), parts.make_entries()),
     ],

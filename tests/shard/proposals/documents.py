@@ -17,6 +17,10 @@ ONE, TWO, THREE = [(NodeId("n1"), number) for number in (1, 2, 3)]
 """The streams of three clients."""
 
 
+def unfiltered(space, program):
+    """A `FilterOf` for sources that hide nothing."""
+
+
 class Documents:
     """A stand-in for `DocumentCache`. Its on-disk indexes cover only the saved documents.
 
@@ -35,7 +39,8 @@ class Documents:
     def add(self, key, space="shop", *, saved=True, pending=None, links=None, connections=None, **fields):
         instance = SimpleNamespace(pending=pending, links=links, connections=connections, has_debts=False)
         defaults = {"epoch": 1, "upgraded_index": 0, "frozen": "", "code_hash": b"code", "lifetime": None, "due_ms": None}
-        defaults |= {"alive": True, "program": SimpleNamespace(link_uses=getattr(links, "uses", NO_LINK_USES))}
+        defaults |= {"alive": True, "upgrade_failed": 0}
+        defaults |= {"program": SimpleNamespace(link_uses=getattr(links, "uses", NO_LINK_USES))}
         live = SimpleNamespace(id=DocumentId(space, key), instance=instance, **defaults | fields)
         self.all[live.id] = self.unsaved[live.id] = live
         if saved:

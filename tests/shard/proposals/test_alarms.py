@@ -6,6 +6,7 @@ import math
 import random
 from collections import Counter
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import msgspec
 import pytest
@@ -23,6 +24,8 @@ from cluster.shard.proposals.expiry import OVERDUE_MS, SETTLING_MS, Expiry
 from tests.seeds import seeds
 from tests.shard.proposals.documents import Documents
 
+ANY_CODE = MagicMock(**{"__contains__.return_value": True})
+
 
 class Leader:
     """A leader that steps its task only when the task asks for it."""
@@ -35,6 +38,7 @@ class Leader:
         self.metadata = SimpleNamespace(
             current=self.current, find_space=lambda name: self.space, unlisted=None, suspends=lambda program: False
         )
+        self.metadata.standing = ANY_CODE
         self.elect()
 
     def elect(self):

@@ -62,7 +62,7 @@ class Leader:
     def __init__(self):
         self.documents, self.turn, self.closed, self.numbers = Documents(), ReadyBuilder(), set(), count(1)
         self.current, self.admitted, self.now_ms = SimpleNamespace(held_alarms=HeldAlarms()), True, 100_000
-        metadata = SimpleNamespace(current=self.current, suspends=lambda program: False)
+        metadata = SimpleNamespace(current=self.current)
         usage = SimpleNamespace(closed=self.closed.__contains__)
         self.task = Asks(
             self.documents,
@@ -73,6 +73,7 @@ class Leader:
             Traces("n1"),
             lambda live, who: self.admitted,
             lambda: self.now_ms,
+            lambda live: False,
         )
 
     def ask(self, *ids, who=MAILER, space="shop", saved=True, announced=True, request=b"{}"):

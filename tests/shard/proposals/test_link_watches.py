@@ -24,7 +24,7 @@ from cluster.shard.proposals.link_guard import LinkGuard, await_links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, PAUSE_MS, PAUSE_MS_MAX, STUCK_MS, Links, pause_after
 from cluster.shard.reads.subscribers import lease_notice
 from cluster.shard.reads.waiting_watches import WaitingWatches
-from tests.shard.proposals.documents import ONE, Documents, make_operation, take_failures
+from tests.shard.proposals.documents import ONE, Documents, make_operation, take_failures, unfiltered
 
 CARDS = frozenset([".card"])
 READS_CARDS = LinkUses(watch=CARDS, access=CARDS)
@@ -42,7 +42,7 @@ class Leader:
         self.fanout = SimpleNamespace(subscribers=None, end_viewers=lambda name, *_, lost: self.ended.append((name, lost)))
         parts = (self.documents, self.documents.damage, self.documents.checks)
         self.freshness, self.totals = self.documents.checks.get_freshness(), None
-        self.links = Links(*parts, NO_OBSERVER)
+        self.links = Links(*parts, NO_OBSERVER, unfiltered)
         self.guard = LinkGuard(*parts, self.fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
         self.run()
 
@@ -419,7 +419,7 @@ def test_a_rotation_closes_one_batch_and_reopens_at_once_what_viewers_depend_on(
 def test_a_new_leader_finds_the_documents_with_link_handlers_and_pauses_between_batches():
     leader = Leader()
     leader.documents.evicted.add(leader.add("a", "x", wakes=True, followed=False).id)
-    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, NO_OBSERVER)
+    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, NO_OBSERVER, unfiltered)
     assert (Links.waits(leader.documents), task.urgent) == (True, True)
     task.take(0.0)
     assert ([each.key for each in task.operations], task.deadline_ms) == (["x"], links.WAKING_PAUSE_MS)
@@ -469,7 +469,7 @@ def test_the_failures_of_a_documents_link_keys_are_reported():
     leader = Leader()
     reported = []
     observer = SimpleNamespace(report_read_failures=lambda live, who: reported.append((live.id, who)))
-    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer)
+    task = Links(leader.documents, leader.documents.damage, leader.documents.checks, observer, unfiltered)
     task.on_change(leader.add("a", followed=False))
     assert reported == [(A, None)]
 

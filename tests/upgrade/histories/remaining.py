@@ -61,6 +61,7 @@ NO_RESULT = {
         "FILES_IN_ANSWERS in *",
         "LARGE_WEBHOOKS in *",
         "REFUSED_ASKS in *",
+        "WITHHELD_LINK_FIELDS in DocumentLinks.expect",
         "REPAIR_EQUALITY in *",
     ),
     "it changes only the text of an error that code of that format cannot read": (
@@ -74,6 +75,8 @@ NO_RESULT = {
         "* in find_misnamed_fields",
         "* in hooks_needed",
         "* in may_be_chunked",
+        "FEED_POLICIES in read_aggregates",
+        "WITHHELD_LINK_FIELDS in guarded_links",
         "DROPPED_LINK_VALUES in _ClassReader.read",
         "POLICY_RESOLUTION in _ClassReader._report",
         "REDACTION_BY_TYPE in *",
@@ -88,6 +91,7 @@ NO_RESULT = {
 NOT_REACHED = {
     "it concerns the log of a shard or of the system document, which a document's history does not hold": (
         "* in _counts_steps",
+        "RETRY_AFTER_FAILED_UPGRADE in *",
         "* in ClusterMetadata.upgraded",
         "* in SystemProgram._reassemble_bundle",
         "* in _bundle_of",
@@ -96,7 +100,7 @@ NOT_REACHED = {
     "it runs only on Python 3.14, where no early release recorded": ("PORTABILITY in is_listed",),
     "the histories of code without the marker depend on it, but it computes with its rule": ("UNMARKED_RULES in *",),
     "no probe reaches it": (
-        "POLICY_RESOLUTION in _gate_of",
+        "POLICY_RESOLUTION in _policies_of.resolved",
         "PARSING_STEPS in DocumentProgram.check_sent",
         "HELD_ANSWERS in DocumentFlows.keep",
         "EXTENDED_FIELD_TYPES in OrderedSetType.__init__",

@@ -31,7 +31,7 @@ def python_fingerprints(bundle: Bundle, sources: dict[str, bytes]) -> Fingerprin
 
     trees = [parsed(source) for source in sources.values()]
     remove_unreachable(trees)
-    return Fingerprints(code, _digest(bundle, [list(sources), list(map(_flatten, trees))]))
+    return Fingerprints(code, _digest(bundle, [list(sources), list(map(flatten, trees))]))
 
 
 def manifest_fingerprints(bundle: Bundle) -> Fingerprints:
@@ -54,7 +54,7 @@ def _digest(bundle: Bundle, code: object) -> bytes:
     return blake2b(msgspec.msgpack.encode(parts), digest_size=32).digest()
 
 
-def _flatten(tree: ast.Module) -> list[str]:
+def flatten(tree: ast.AST | list[ast.AST]) -> list[str]:
     """Return a tree's tokens without their positions. Unlike `ast.dump`, it accepts any depth and any integer."""
     tokens: list[str] = []
     queue: list[object] = [tree]

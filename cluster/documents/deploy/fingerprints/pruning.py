@@ -15,7 +15,7 @@ _HANDLERS: Final = {
     "read": frozenset({"http", "view"}),
 }
 """The decorators of the functions that the runtime calls neither for an export nor because of an upgrade."""
-_REFLECTION: Final = frozenset({"attrgetter", "methodcaller", "getattr", "hasattr", "dir", "vars", "globals", "__dict__"})
+REFLECTION: Final = frozenset({"attrgetter", "methodcaller", "getattr", "hasattr", "dir", "vars", "globals", "__dict__"})
 """The names through which code could reach a function without naming it."""
 _WORD: Final = re.compile(r"\w+")
 
@@ -34,8 +34,8 @@ def remove_unreachable(trees: list[ast.Module]) -> None:
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
             continue  # a docstring calls nothing
         queue += [child for child in ast.iter_child_nodes(node) if child not in skipped]
-        for name in _names_in(node):
-            if name in _REFLECTION:
+        for name in names_in(node):
+            if name in REFLECTION:
                 return
             queue += unreached.pop(name, ())
 
@@ -96,7 +96,7 @@ def _own_names(tree: ast.Module) -> set[str]:
     return names
 
 
-def _names_in(node: ast.AST) -> Iterator[str]:
+def names_in(node: ast.AST) -> Iterator[str]:
     """Yield a node's own identifiers, and the words of a string, which may be an annotation or a field's name."""
     for _, value in ast.iter_fields(node):
         items = value if isinstance(value, list) else [value]

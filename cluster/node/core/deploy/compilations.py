@@ -43,6 +43,8 @@ class CompilationExchange:
         self._schedule = context.schedule
         self._turn = context.turn
 
+        self._touched_revision = 0
+        """The `Compilations.revision` at which the sources of links were last checked, which may load them."""
         self._known = context.metadata.codes
         self._deployments = _deployments(context.metadata.current.spaces)
         indexed = {name for replica in context.replicas.values() for name in replica.cache.indexer.progress}
@@ -204,11 +206,15 @@ class CompilationExchange:
         self._compilations.forget_node(node)
 
     def touch_watched(self) -> None:
-        """Trigger the upgrade of watched documents. Other documents are upgraded on their next use."""
+        """Trigger the upgrade of watched and linked documents. Other documents are upgraded on their next use."""
+        has_news = self._touched_revision != self._compilations.revision
+        self._touched_revision = self._compilations.revision
         for shard in self._schedule.watched:
             replica = self._replicas[shard]
             if replica.leads and len(replica.fanout):
                 replica.cache.touch_watched(replica.fanout.guarding)
+                if has_news and replica.fanout.subscribers is not None:
+                    replica.cache.touch_watched(replica.fanout.subscribers.outdated_sources())
                 self._schedule.ready[shard] = None
 
 

@@ -10,7 +10,7 @@ from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
-from cluster.documents.runtime import Fingerprints, Loader, Program, Renames
+from cluster.documents.runtime import EVERYTHING, Fingerprints, LinkFilter, Loader, Program, Renames
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
 from cluster.foundation.sized_cache import SizedCache
 from cluster.shard.model.code.compilations import Compilations
@@ -29,6 +29,8 @@ FINGERPRINTS_MAX = 16_384
 """The number of bundles whose fingerprints are kept, so that comparing evicted programs does not recompile them."""
 ROUTES_MAX = 1_024
 """The number of routes whose renames are kept, so that a rollback compares its codes once instead of once per document."""
+COMPARISONS_MAX = 1_024
+"""The number of comparisons of access rules that are kept, and the number of link filters."""
 
 
 class Bundles(Protocol):
@@ -53,6 +55,11 @@ class ProgramCache:
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
         self._renames: SizedCache[Route, Renames] = SizedCache(ROUTES_MAX, ROUTES_MAX)
+        self._changed: SizedCache[tuple[bytes, bytes], frozenset[str]] = SizedCache(COMPARISONS_MAX, COMPARISONS_MAX)
+        self.link_filters: SizedCache[tuple[str, bytes], tuple[object, LinkFilter | None]] = SizedCache(
+            COMPARISONS_MAX, COMPARISONS_MAX
+        )
+        """By space and code, the deployed code of the linked spaces and the filter that it led to (see link_filters.py)."""
 
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
@@ -117,6 +124,19 @@ class ProgramCache:
     def fingerprints(self, code_hash: bytes) -> Fingerprints | None:
         """Return the fingerprints of a bundle if this node has compiled it."""
         return self._fingerprints.get(code_hash)
+
+    def changed_outlets(self, code_hash: bytes, deployed: bytes) -> frozenset[str]:
+        """Return `Program.changed_by` for two bundles. Raises CodeMissing."""
+        changed = self._changed.get((code_hash, deployed))
+        if changed is None:
+            try:
+                own = self.get(code_hash)
+                other = self.get(deployed)
+                changed = frozenset() if own.fingerprints.code == other.fingerprints.code else own.changed_by(other)
+            except ApplyHalted:
+                changed = frozenset([EVERYTHING])
+            self._changed.put((code_hash, deployed), changed, 1)
+        return changed
 
     def renames(self, route: Route) -> Renames:
         """Return the renames on a route. Raises the errors of `get`."""

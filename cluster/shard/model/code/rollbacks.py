@@ -19,6 +19,11 @@ from cluster.errors import InvalidRequest
 from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.code.routes import codes_of, route_between
 
+_STRANDS = (
+    "documents that have the withdrawn code cannot revert, and its access rules or handlers differ, so they are suspended "
+    "wholly or in part until you deploy a higher version"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class RollbackEffects:
@@ -27,7 +32,8 @@ class RollbackEffects:
     returns: whether documents with the latest code revert. If that needs a hook, they keep it until a later deployment.
     fields_dropped: the fields whose values documents lose, by their names in the code that the documents leave.
     fields_reset: the fields of the earlier code that start again from their defaults, or get the value of another field.
-    warnings: a warning for each field that more viewers may see, and for each policy that is no longer shared.
+    warnings: a warning for each field that more viewers may see, for each policy that is no longer shared, and if
+    documents are suspended.
     """
 
     returns: bool
@@ -75,6 +81,8 @@ def predict_rollback(space: Space, program: Callable[[bytes], Program]) -> Rollb
 
     dropped: list[str] = []
     warnings = policies_withdrawn(program(space.code_hash), program(target))
+    if not returns and program(space.code_hash).changed_by(program(target)):
+        warnings.append(_STRANDS)
     for before, after in upgrades:
         dropped += fields_dropped(program(before), program(after), renames_of(before, after))
         warnings += audiences_grown(program(before), program(after), renames_of(before, after))

@@ -40,13 +40,12 @@ class UnlistedCode:
 
         The result is provisional until both `is_older` and `is_lossless` hold.
         """
-        if code_hash not in self._versions:
-            try:
-                self._versions[code_hash] = int(programs.get(code_hash).schema().get("version", 0))
-            except (CodeMissing, ApplyHalted):
-                return None  # the document cannot be loaded either
+        try:
+            version = self.version_of(code_hash, programs)
+        except (CodeMissing, ApplyHalted):
+            return None  # the document cannot be loaded either
 
-        candidates = space.entry_points(key, self._versions[code_hash], self.recovered_ms)
+        candidates = space.entry_points(key, version, self.recovered_ms)
         if directly:
             candidates = candidates[-1:]
         for target in candidates:
@@ -59,6 +58,12 @@ class UnlistedCode:
             if self._lossless[code_hash, target]:
                 return target
         return None
+
+    def version_of(self, code_hash: bytes, programs: ProgramCache) -> int:
+        """Return the version of unlisted code. Raises the errors of `ProgramCache.get`."""
+        if code_hash not in self._versions:
+            self._versions[code_hash] = int(programs.get(code_hash).schema().get("version", 0))
+        return self._versions[code_hash]
 
     def is_older(self, space: Space, code_hash: bytes) -> bool:
         """Whether code that has a `target` is proven to be older than that. If not, the node core asks the system shard."""

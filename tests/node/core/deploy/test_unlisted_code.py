@@ -13,7 +13,7 @@ from cluster.shard.model.code import deployments
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.system.program import bundle_hash
 from tests.node.core.alarm_cluster import authored
-from tests.node.core.world import Client, World, tallies
+from tests.node.core.world import Client, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
 
@@ -92,7 +92,7 @@ def test_a_forgotten_rename_loses_neither_the_field_nor_the_document() -> None:
     unmarked = "code: int = field.public(0)"
     world, client = slept_through(room(2, RENAMED), room(3, unmarked), room(4, unmarked))
     world.run(32_000)
-    assert view(client) == {"pin": 7}
+    assert failure_of(client.insist(Kind.READ, "a", space="room")).reason == "DOCUMENT_SUSPENDED"
     client.deploy("room", room(5, RENAMED))
     world.run(50)
     assert view(client) == {"code": 7}

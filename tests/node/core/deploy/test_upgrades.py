@@ -198,7 +198,7 @@ def test_a_failed_upgrade_is_retried_after_the_next_deployment_not_on_every_acce
     world, client = started("a")
     deploy(world, client, BROKEN)
     for expected in (3, 4, 5):
-        assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == expected
+        assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).index == expected
     leader = world.leader("a")
     assert upgrades(leader, "a") == [(2, 2)]
     assert [(failure.channel, failure.index, failure.traceback) for failure in leader.failures] == [
