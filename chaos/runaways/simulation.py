@@ -255,6 +255,8 @@ class _Clients:
             operation.watch, operation.version = self._watches[who, key], 1
         elif kind is Kind.UPLOAD:
             operation.payload, operation.upload, operation.size = b"", f"{operation.id:032x}", UPLOAD_BYTES
+        elif kind is Kind.QUERY and "after" in payload:
+            operation.payload = msgspec.json.encode(payload["after"])
         elif kind in (Kind.READ, Kind.QUERY, Kind.LIST):
             operation.payload = b""
         return operation

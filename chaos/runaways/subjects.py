@@ -540,6 +540,14 @@ STATELESS_GATES: Final = Subject(
             @read.gate
             def admits(self, who: Principal) -> bool:
                 return burn()
+
+        class Changes(Aggregate, source=Subject.shown):
+            gate = anyone
+            documents = measure.count()
+
+            @read.feed
+            def may_follow(self, who: Principal) -> bool:
+                return burn()
         """,
     ),
     _CONDITIONS,

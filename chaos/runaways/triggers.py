@@ -140,6 +140,9 @@ _READS: Final = {
     "aggregate-gate": Trigger(
         subjects.STATELESS_GATES, (per_user(Kind.QUERY, "Totals", key=""),), "operation:QUERY", GATE_STEPS_MAX
     ),
+    "feed-gate": Trigger(
+        subjects.STATELESS_GATES, (per_user(Kind.QUERY, "Changes", key="", after=""),), "read.feed", GATE_STEPS_MAX, secure=True
+    ),
     "listing-gate": Trigger(
         subjects.STATELESS_GATES, (per_user(Kind.LIST, key=""),), "operation:LIST read.listing", GATE_STEPS_MAX, secure=True
     ),

@@ -63,6 +63,9 @@ class Rooms(Aggregate, source=Room.size):
     @read.gate
     def enter(self, who: Principal) -> bool:
         return run("aggregate", who)
+    @read.feed
+    def follows(self, who: Principal) -> bool:
+        return run("feed", who)
     count = measure.count()
 """
 
@@ -81,6 +84,7 @@ def list_keys(room):
 PLACES = {
     "gate": ("gate", view),
     "aggregate": ("gate", lambda room: room.aggregate("Rooms", by=ANN)),
+    "feed": ("feed", lambda room: room.feed("Rooms", by=ANN)),
     "listing": ("listing", list_keys),
     "field": ("policy", view),
     "row": ("policy", view),

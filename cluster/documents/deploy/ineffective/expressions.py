@@ -31,7 +31,7 @@ from cluster.documents.handlers.flow_calls import Wait
 from cluster.documents.source import children, walk
 from cluster.ids import Principal
 
-_DECIDING: Final = frozenset({"policy", "gate", "listing", "delete"})
+_DECIDING: Final = frozenset({"policy", "gate", "listing", "feed", "delete"})
 """The decorators of functions whose result is a permission."""
 _EQUALITIES: Final = (ast.Eq, ast.NotEq, ast.Is, ast.IsNot)
 _SHOWN_MAX: Final = 60

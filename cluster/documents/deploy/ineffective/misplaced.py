@@ -18,7 +18,7 @@ def misplaced_decorators(program: DocumentProgram) -> Iterator[Mistake]:
         if issubclass(cls, Record):
             yield from _ignored_in(cls, {"policy"}, "a record has only policies, which its fields name with `field.visible`")
         elif issubclass(cls, Aggregate):
-            yield from _ignored_in(cls, {"policy", "gate"}, "an aggregate has only a gate and policies")
+            yield from _ignored_in(cls, {"policy", "gate", "feed"}, "an aggregate has only a gate and policies")
 
     declaration = program.declaration
     listing = inspect.getattr_static(declaration.cls, "listing", None)

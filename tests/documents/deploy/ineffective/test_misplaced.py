@@ -36,6 +36,6 @@ def test_a_member_that_never_applies_is_rejected(owner, decorator):
         deployed(with_member(owner, decorator))
 
 
-@pytest.mark.parametrize(("owner", "decorator"), [("Row", "read.policy"), ("Game", "read.listing")])
+@pytest.mark.parametrize(("owner", "decorator"), [("Row", "read.policy"), ("Game", "read.listing"), ("Scores", "read.feed")])
 def test_it_is_accepted_in_its_place(owner, decorator):
     assert deployed(with_member(owner, decorator))
