@@ -97,9 +97,9 @@ def _undone(kind: StateType, value: Any, write: Write, depth: int, copies: dict[
         _undo_in_set(value, write)
         return value
 
-    parts = value.__dict__ if isinstance(value, Record) else value._items
+    parts: Any = value.__dict__ if isinstance(value, Record) else value._items
     key = _key_of(kind, path[depth])
-    inner = part_type(kind, path[depth])
+    inner = part_type(kind, str(path[depth]))
     if depth + 1 < len(path) or operation not in (ADD, REMOVE):
         parts[key] = _undone(inner, parts[key], write, depth + 1, copies)
     elif operation == ADD:

@@ -169,7 +169,7 @@ class _Audience:
         written = evaluator.written_since(self._revision)
         if written and any(check.subject is not None for check in self._checks):  # the row itself may have changed
             return False
-        policies = [evaluator.gate, self._to and self._to.policy, *(check.policy for check in self._checks)]
+        policies = [evaluator.gate, *(check.policy for check in (self._to, *self._checks) if check is not None)]
         return not any(evaluator.may_differ(policy, written) for policy in policies)
 
     def admits(self, who: Principal) -> bool:

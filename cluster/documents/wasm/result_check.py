@@ -22,7 +22,7 @@ def unscreened_results(declaration: Declaration) -> Iterator[Mistake]:
         return
 
     rows = set()
-    fields_by_record = {}
+    fields_by_record: dict[str, str] = {}
     for field in declaration.guards.fields:
         kind = declaration.fields[field].type
         if isinstance(kind, TableType):

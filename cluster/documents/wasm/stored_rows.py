@@ -15,9 +15,10 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from cluster.documents import canonical_json
+from cluster.documents.api.document import Document
 from cluster.documents.guards.origins import Origins
 from cluster.documents.meter import uncounted
-from cluster.documents.state import Record, StateRoot, StateType, Table
+from cluster.documents.state import Record, StateType, Table
 from cluster.documents.state.node import Node
 from cluster.documents.state.operator_patch import END
 from cluster.documents.state.patches.patch import steps_of
@@ -54,14 +55,14 @@ class StoredRows:
         if field in self._tables:
             self._rows.setdefault(field, []).extend(value._items.values() if isinstance(value, Table) else [value])
 
-    def add_written(self, root: StateRoot, patch: list[dict[str, Any]]) -> None:
+    def add_written(self, document: Document, patch: list[dict[str, Any]]) -> None:
         """Add the rows that an applied patch has stored."""
         paths = [steps_of(operation["path"]) for operation in patch]
         with uncounted():
             for field in self._tables:
                 names = [path[1:2] for path in paths if path[0] == field]
                 if names:
-                    self._add_named(field, root.get(field), names)
+                    self._add_named(field, document._moot_root.get(field), names)
 
     def _add_named(self, field: str, table: Table[Any], names: list[list[str]]) -> None:
         """Add the rows with these names. An empty list stands for the whole table."""

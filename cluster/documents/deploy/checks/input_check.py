@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterator
 
+from cluster.documents.declaration.channels import Channel, View
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import StateType
@@ -32,7 +33,7 @@ def skipped_constructors(program: DocumentProgram) -> Iterator[Finding]:
 def input_types(program: DocumentProgram) -> list[StateType]:
     """Return the types that a class receives as input, including nested ones and the body types that its source names."""
     declaration = program.declaration
-    takers = [*declaration.channels.values(), *declaration.answers.values(), *declaration.views]
+    takers: list[Channel | View] = [*declaration.channels.values(), *declaration.answers.values(), *declaration.views]
     if declaration.construct is not None:
         takers.append(declaration.construct)
     pending = [one.type for taker in takers for one in taker.parameters] + program.body_types.all

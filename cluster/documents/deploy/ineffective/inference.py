@@ -217,9 +217,10 @@ class Scope:
             case Instance(cls) if cls is Principal and name in ("agent", "authority"):
                 return Instance(str)
             case Instance(cls, is_self=True):
-                leaves = [each for each in family(cls) if not type.__subclasses__(each)]
-                members = [self._member(each, name) for each in leaves]
-                return next(filter(is_function, members), next(filter(None, members), None))
+                leaves: list[type] = [each for each in family(cls) if not type.__subclasses__(each)]
+                known = [member for leaf in leaves if (member := self._member(leaf, name))]
+                functions = [member for member in known if is_function(member)]
+                return next(iter(functions or known), None)
             case Instance(cls):
                 return self._member(cls, name)
         return None

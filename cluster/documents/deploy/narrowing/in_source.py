@@ -93,6 +93,6 @@ def _tested_functions(root: ast.AST) -> Iterator[ast.Name]:
 
     for node in walk(root):
         for tested in tested_in(node):
-            name = tested.target if isinstance(tested, ast.NamedExpr) else tested
-            if isinstance(name, ast.Name) and name.id in functions:
-                yield name
+            variable = tested.target if isinstance(tested, ast.NamedExpr) else tested
+            if isinstance(variable, ast.Name) and variable.id in functions:
+                yield variable

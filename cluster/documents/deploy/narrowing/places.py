@@ -57,7 +57,7 @@ def _guarded_results(declaration: Declaration) -> Iterator[tuple[str, Change]]:
 
 def _other_documents(declaration: Declaration) -> Iterator[tuple[str, Change]]:
     yield from ((role.name, Change.ROLE) for role in declaration.roles)
-    functions = [each.function for each in (*_handlers(declaration), *declaration.views)]
+    functions = [each.function for each in _handlers(declaration)] + [view.function for view in declaration.views]
     yield from ((function.__name__, Change.ROLE_IN_HANDLER) for function in role_readers(declaration, functions))
 
     deciding = policy_links(declaration)
