@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from cluster.errors import InvalidBundle
+from cluster.errors import DocumentSuspended, InvalidBundle
 from tests.simulate import letters, stamped_letters
 from tests.simulate.conftest import Define
 
@@ -66,6 +66,17 @@ def test_a_read_that_triggers_a_failing_upgrade_is_served_by_the_old_code(define
         define(changed.replace("\n    @on.message\n", HOOK.replace("before.title.split()", "[before.title[5]]"))).Board
     )
     assert board.visitor("alice@acme").view() == {"title": "", "stars": 0}
+
+
+def test_a_suspended_document_can_be_watched_as_soon_as_its_hook_is_fixed(define: Define) -> None:
+    board = define(FIRST).Board.simulate()
+    alice = board.visitor("alice@acme")
+    hidden = second('title: str = field.public("")', "title: list[str] = field.private()").replace("\n    @on.message\n", HOOK)
+    board.deploy(define(hidden.replace("before.title.split()", "[before.title[5]]")).Board)
+    with pytest.raises(DocumentSuspended, match="its upgrade has failed"):
+        alice.watch()
+    board.deploy(define(hidden).Board)
+    assert alice.watch().view == {"stars": 0}
 
 
 def test_a_screen_that_sees_no_change_gets_no_patch(define: Define) -> None:
