@@ -121,7 +121,7 @@ class Verdicts(Checker):
                 f"not counting paused time, but the bound is {self.bound_ms:.0f} ms",
             )
         self.world.marks["verdicts_admitted"] += 1
-        if late_ms > BOUND_MS / 2:
+        if late_ms > BOUND_MS / 10:
             self.world.marks["verdicts_in_grace"] += 1
 
     def _paused_ms(self, from_ms: float, until_ms: float) -> float:

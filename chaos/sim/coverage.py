@@ -197,7 +197,7 @@ ROLE_MARKS = {
     "verdicts_admitted": "another document's policy admitted an agent",
     "verdicts_denied": "another document's policy denied an agent",
     "verdicts_ended_watches": "an agent lost an open page",
-    "verdicts_in_grace": "a removed agent was admitted in the second half of the grace period",
+    "verdicts_in_grace": "a removed agent was admitted for more than a tenth of the bound",
     "verdicts_missing": "a gate or a field's policy ran without its viewer's verdict",
     "verdicts_of_answers": "another document's policy admitted the answer to an ask",
     "verdicts_of_creations": "a constructor admitted an agent by another document's policy",

@@ -27,6 +27,7 @@ from cluster.raft.configuration import TAG
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message
 from cluster.shard.archive import names
 from cluster.shard.messages.divergence import AppliedItem
+from cluster.shard.messages.leases import LeaseReply, LeaseRequest
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
 from cluster.shard.storage import keys
@@ -50,7 +51,17 @@ class Step:
     held_ms: float | None = None
 
 
-_ROUTINE: Final = (RaftItem, AppendEntries, AppendEntriesReply, AppliedItem, AnswerItem, GrantItem, CloseItem)
+_ROUTINE: Final = (
+    RaftItem,
+    AppendEntries,
+    AppendEntriesReply,
+    AppliedItem,
+    AnswerItem,
+    GrantItem,
+    CloseItem,
+    LeaseRequest,
+    LeaseReply,
+)
 """Messages that are so frequent that faults at random times hit them."""
 _MESSAGES: Final[dict[type, str]] = {
     kind: re.sub(r"\B(?=[A-Z])", "_", kind.__name__.removesuffix("Item")).lower()

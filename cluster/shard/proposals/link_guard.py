@@ -1,7 +1,7 @@
 """Keeps a leader from using links that are not current (`cluster.shard.model.link_freshness`).
 
 It queues the operations that wait for a confirmation, and acts on each change of a document's freshness: it retries those
-operations, ends the watches of a stale document, and notifies the document's subscribers and its aggregates.
+operations, ends the watches of a document that is not current, and notifies the document's subscribers and its aggregates.
 
 It does all its work in `step`, because copies must also go stale while the leader cannot propose anything.
 """
@@ -199,7 +199,7 @@ class LinkGuard(LeaderTask):
         freshness = self._freshness
         live = self._cache.peek_even_if_busy(*name)
         program = live.program if live is not None and live.alive else None
-        if program is not None and freshness.of(name, program.link_uses.watch) is Freshness.STALE:
+        if program is not None and freshness.has_unusable_value(name, program.link_uses.watch):
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
         subscribers = self._fanout.subscribers
         if subscribers is not None and subscribers.depends_on_links(name):

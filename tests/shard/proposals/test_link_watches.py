@@ -101,6 +101,7 @@ class Leader:
         self.apply(self.run())
         self.run()
         self.links.grants.clear()
+        self.ended.clear()  # no watch can have been open yet
         return live
 
     def wait(self, *operations):
@@ -138,6 +139,7 @@ def test_one_update_is_in_flight_and_the_latest_one_confirms_the_copy_and_return
     latest = leader.run()
     assert (list_indexes(latest), leader.links.grants, leader.freshness.of(A, CARDS)) == ([3], [], Freshness.CONFIRMING)
 
+    leader.ended.clear()  # no watch can have been open yet
     leader.apply(latest)
     assert leader.links.grants == [(leader.watches["x"], sum(delta.credit_bytes for delta in deltas))]
     assert (leader.freshness_after(GRACE_MS), leader.guard.awaited, leader.ended) == (Freshness.CURRENT, False, [])

@@ -11,7 +11,7 @@ from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.shard.messages.leases import LeaseReply, LeaseRequest
 from cluster.shard.scheduling.read_scheduler import VIEWS
-from tests.node.core.roles.help_desk import ADMIN, AGENT, CUSTOMER, ORGS, TICKETS, HelpDesk, reason_of
+from tests.node.core.roles.help_desk import ADMIN, AGENT, CUSTOMER, ORGS, TICKETS, HelpDesk, code_of, reason_of
 
 pytestmark = pytest.mark.slow
 BOUND_MS = 1_000
@@ -225,6 +225,20 @@ def test_the_lease_of_a_link_ends_while_its_document_has_yet_to_store_a_late_upd
     desk.source.core.replica_changed(desk.source_replica, desk.world.now_ms)
     desk.world.run(BOUND_MS / 2)
     assert not desk.replica.fanout.documents
+
+
+@pytest.mark.parametrize("guard", GUARDS)
+def test_a_deployment_extends_no_lease(guard):
+    desk = Desk(guard)
+    desk.say("after", after_ms=BOUND_MS + 100)
+    keep_the_source_busy(desk)
+    desk.world.run(BOUND_MS / 2)
+    desk.client.deploy(TICKETS, code_of("Ticket", SOURCE + GUARDS[guard] + "# changed\n"))
+    desk.world.run(BOUND_MS)
+    assert AGENT not in desk.have_seen("after")
+
+    heal(desk)
+    assert desk.have_seen("after") == {OTHER}
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
