@@ -10,7 +10,7 @@ import codecs
 import io
 import re
 import tokenize
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, TypeGuard
 
@@ -21,6 +21,9 @@ _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _TYPE_STATEMENT: Final = re.compile(rb"^([ \t]*)type[ \t]+(\w+[ \t]*=)", re.MULTILINE)
 _CODING: Final = re.compile(rb"((?:[ \t\f]*(?:#[^\r\n]*)?(?:\r\n?|\n))??[ \t\f]*#[^\r\n]*?coding[:=][ \t]*)([-\w.]+)")
 """The declaration of an encoding in the first two lines (PEP 263). `tokenize` does not tell where it is."""
+REFLECTION: Final = frozenset({"attrgetter", "methodcaller", "getattr", "hasattr", "dir", "vars", "globals", "__dict__"})
+"""The names through which code could reach a function without naming it."""
+_WORD: Final = re.compile(r"\w+")
 _BETWEEN: Final = frozenset({tokenize.INDENT, tokenize.DEDENT, tokenize.COMMENT, tokenize.NL, tokenize.ENCODING})
 """Tokens that may precede a statement."""
 
@@ -189,3 +192,32 @@ class Visitor(ast.NodeVisitor):
     def generic_visit(self, node: ast.AST) -> None:
         for child in children(node):
             self.visit(child)
+
+
+def flatten(tree: ast.AST | list[ast.AST]) -> list[str]:
+    """Return a tree's tokens without their positions. Unlike `ast.dump`, it accepts any depth and any integer."""
+    tokens: list[str] = []
+    queue: list[object] = [tree]
+    while queue:
+        value = queue.pop()
+        if isinstance(value, ast.AST):
+            tokens.append(type(value).__name__)
+            queue += [each for _, each in ast.iter_fields(value)]
+        elif isinstance(value, list):
+            tokens.append(f"[{len(value)}")
+            queue += value
+        elif type(value) is int:
+            tokens.append(hex(value))
+        else:
+            tokens.append(ascii(value))
+    return tokens
+
+
+def names_in(node: ast.AST) -> Iterator[str]:
+    """Yield a node's own identifiers, and the words of a string, which may be an annotation or a field's name."""
+    for _, value in ast.iter_fields(node):
+        items = value if isinstance(value, list) else [value]
+        for each in items:
+            if isinstance(each, str):
+                yield each
+                yield from _WORD.findall(each)

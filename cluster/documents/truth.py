@@ -15,7 +15,6 @@ from types import FunctionType, GenericAlias, NoneType
 from typing import Any, Final, TypeVar
 
 from cluster.documents.meter import METER
-from cluster.documents.portable.not_implemented import testable
 from cluster.documents.stored_formats.rules import CHECKED_TRUTH
 
 T = TypeVar("T")
@@ -60,7 +59,7 @@ def tested(value: T) -> T:
 
 def truth(value: object = False, /) -> bool:
     """bool(value). Raises TruthError."""
-    return bool(testable(tested(value)))
+    return value is NotImplemented or bool(tested(value))  # see portable/not_implemented.py
 
 
 def checking(function: Callable[..., Any]) -> Callable[..., Any]:

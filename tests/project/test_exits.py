@@ -63,6 +63,7 @@ ALLOWED = {
         "documents.handlers.author_errors.refusal_body": "refusals of format 1, which pass `AnswerRedactor`",
         "documents.handlers.messages": "arguments for another document",
         "documents.declaration.presence": "values that clients send",
+        "documents.execution.read_input": "the same, as their hooks leave them",
         "documents.declaration.schema": "defaults in the code",
         "documents.state.blob_store": "payloads that clients send",
         "documents.execution.instance.DocumentInstance.state": "operators' tools",

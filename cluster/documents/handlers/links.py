@@ -41,7 +41,7 @@ KEYS_STEPS_MAX: Final = 10_000
 SPARE_BYTES: Final = 1024 * 1024
 """How far updates may take a document beyond its size limit. A full document would otherwise keep admitting by an old copy."""
 WITHHELD: Final = b'{"-withheld":'
-"""The start of a copy that stands for a value which the document may not have (see views/withheld_fields.py)."""
+"""The start of a copy that stands for a value which the document may not have (see execution/withheld_fields.py)."""
 
 
 class Received(Record):

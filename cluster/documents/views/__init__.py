@@ -13,7 +13,6 @@ windows.py           the range of table rows that a viewer requests
 visible_rows.py      caches which rows of a table each viewer may see
 visible_blobs.py     finds a blob in a view without building the view
 exports.py           evaluates exports for other documents and aggregates
-withheld_fields.py   withholds from links the fields that their sources hide
 contributions.py     what a document contributes to an aggregate, in its stored form
 measures.py          counts, sums, groups and rankings over the exports of documents
 indexes.py           ordered, paginated indexes over the exports of documents

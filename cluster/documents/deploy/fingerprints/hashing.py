@@ -9,7 +9,6 @@ Invariant: bundles that behave differently have different fingerprints. The reve
 
 from __future__ import annotations
 
-import ast
 from hashlib import blake2b
 
 import msgspec
@@ -19,7 +18,7 @@ from cluster.documents.deploy.fingerprints.pruning import remove_unreachable
 from cluster.documents.http.static_files import IMMUTABLE_FILE, is_static
 from cluster.documents.local_time.rules import RULES_FILE
 from cluster.documents.runtime import Fingerprints
-from cluster.documents.source import parsed
+from cluster.documents.source import flatten, parsed
 from cluster.foundation.text_files import json_of
 
 
@@ -52,22 +51,3 @@ def _digest(bundle: Bundle, code: object) -> bytes:
     """Hash code together with what determines its meaning: the stamp, the document class and the time zone rules."""
     parts = [bundle.format, bundle.stamp.is_marked, bundle.entry, dict(bundle.files).get(RULES_FILE), code]
     return blake2b(msgspec.msgpack.encode(parts), digest_size=32).digest()
-
-
-def flatten(tree: ast.AST | list[ast.AST]) -> list[str]:
-    """Return a tree's tokens without their positions. Unlike `ast.dump`, it accepts any depth and any integer."""
-    tokens: list[str] = []
-    queue: list[object] = [tree]
-    while queue:
-        value = queue.pop()
-        if isinstance(value, ast.AST):
-            tokens.append(type(value).__name__)
-            queue += [each for _, each in ast.iter_fields(value)]
-        elif isinstance(value, list):
-            tokens.append(f"[{len(value)}")
-            queue += value
-        elif type(value) is int:
-            tokens.append(hex(value))
-        else:
-            tokens.append(ascii(value))
-    return tokens

@@ -6,18 +6,16 @@ Invariant: a function stays if the remaining code mentions its name, or if the r
 from __future__ import annotations
 
 import ast
-import re
 from collections.abc import Iterable, Iterator
 from typing import Final
+
+from cluster.documents.source import REFLECTION, names_in
 
 _HANDLERS: Final = {
     "on": frozenset({"adopt", "alarm", "answer", "construct", "delete", "http", "identify", "message", "webhook"}),
     "read": frozenset({"http", "view"}),
 }
 """The decorators of the functions that the runtime calls neither for an export nor because of an upgrade."""
-REFLECTION: Final = frozenset({"attrgetter", "methodcaller", "getattr", "hasattr", "dir", "vars", "globals", "__dict__"})
-"""The names through which code could reach a function without naming it."""
-_WORD: Final = re.compile(r"\w+")
 
 
 def remove_unreachable(trees: list[ast.Module]) -> None:
@@ -94,13 +92,3 @@ def _own_names(tree: ast.Module) -> set[str]:
     if "*" in names:
         return set(_HANDLERS)
     return names
-
-
-def names_in(node: ast.AST) -> Iterator[str]:
-    """Yield a node's own identifiers, and the words of a string, which may be an annotation or a field's name."""
-    for _, value in ast.iter_fields(node):
-        items = value if isinstance(value, list) else [value]
-        for each in items:
-            if isinstance(each, str):
-                yield each
-                yield from _WORD.findall(each)

@@ -217,7 +217,8 @@ class Scope:
             case Instance(cls) if cls is Principal and name in ("agent", "authority"):
                 return Instance(str)
             case Instance(cls, is_self=True):
-                leaves: list[type] = [each for each in family(cls) if not type.__subclasses__(each)]
+                kinds: Iterable[type] = family(cls)
+                leaves = [each for each in kinds if not type.__subclasses__(each)]
                 known = [member for leaf in leaves if (member := self._member(leaf, name))]
                 functions = [member for member in known if is_function(member)]
                 return next(iter(functions or known), None)

@@ -7,11 +7,14 @@ earlier, and while the source is idle or unreachable. Only the filtered copy is 
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from cluster.documents.runtime import LinkFilter, Program
 from cluster.errors import ApplyHalted, CodeMissing
 from cluster.shard.model.code.program_cache import ProgramCache
-from cluster.shard.model.metadata_cache import MetadataCache
+
+if TYPE_CHECKING:
+    from cluster.shard.model.metadata_cache import MetadataCache
 
 
 def link_filter(metadata: MetadataCache, programs: ProgramCache, space: str, program: Program | None) -> LinkFilter | None:

@@ -13,9 +13,8 @@ import ast
 from collections.abc import Container, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from cluster.documents.deploy.fingerprints.hashing import flatten
-from cluster.documents.deploy.fingerprints.pruning import REFLECTION, names_in
 from cluster.documents.runtime import EVERYTHING
+from cluster.documents.source import REFLECTION, flatten, names_in
 
 _UNNAMED: Final = ""
 """Stands for the code that takes effect although nothing names it, so that even an addition counts."""
@@ -89,7 +88,9 @@ def _in_module(module: str, statement: ast.stmt, classes: Container[str], code: 
     elif "Aggregate" not in map(ast.unparse, statement.bases):
         options = [each for each in statement.keywords if each.arg not in ("version", "delete_after")]
         yield _define(statement.name, module, [*statement.bases, *options, *statement.decorator_list], EVERYTHING)
-        for member in statement.body if statement.name in classes else ():
+        if statement.name not in classes:
+            return
+        for member in statement.body:
             if not _is_private(statement.name, member, code):
                 yield from _definitions(f"{module}.{statement.name}", member, EVERYTHING)
 
@@ -135,7 +136,9 @@ def _has_marker(value: ast.expr | None, marker: str) -> bool:
 
 def _former_name(value: ast.expr | None) -> str:
     """Return a field's `was` option. Such a field decides who sees the value that older code has under that name."""
-    for each in value.keywords if isinstance(value, ast.Call) else ():
+    if not isinstance(value, ast.Call):
+        return ""
+    for each in value.keywords:
         if each.arg == "was" and isinstance(each.value, ast.Constant):
             return str(each.value.value)
     return ""
