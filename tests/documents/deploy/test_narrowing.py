@@ -58,10 +58,15 @@ class Club(Document, space="clubs"):
     def staff(self) -> list[Principal]:
         return []
 
+    @read.export
+    def card(self) -> Plain:
+        return Plain("")
+
 class Room(Document):
     listing = anyone
     is_member = read.policy_of(Club.is_member, key="club")  # ROLE
     staff = link(Club.staff, key=lambda self: self.club)  # DECIDING_LINK
+    card = link(Club.card, key=lambda self: self.club)  # LINKED_RECORD
 
     @read.gate
     def enter(self, who: Principal) -> bool:
@@ -91,7 +96,7 @@ class Room(Document):
 
     @read.view
     def size(self) -> int:
-        return len(self.lines)
+        return len(self.lines) + self.card.present
 
     @on.message
     def latest(self, ctx: Command) -> list[Line]:  # RESULT

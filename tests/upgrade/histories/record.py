@@ -48,7 +48,7 @@ TESTS: Final = {
         "tests/simulate/test_webhooks.py",
     ),
     "probes": tuple(
-        f"{PROBES}/{name}.py" for name in ("language", "state", "handlers", "declarations", "flows", "manifests", "bases")
+        f"{PROBES}/{file.name}" for file in sorted((HERE / "probes").glob("*.py")) if file.stem not in ("driver", "interpreter")
     ),
     PYTHON: (f"{PROBES}/interpreter.py",),
 }

@@ -72,6 +72,7 @@ NO_RESULT = {
     "it decides only about deployments, warnings, reads or scheduling": (
         "* in find_obstacle",
         "* in wider_adoption",
+        "* in narrowed_results",
         "* in find_misnamed_fields",
         "* in hooks_needed",
         "* in may_be_chunked",
@@ -105,6 +106,10 @@ NOT_REACHED = {
         "HELD_ANSWERS in DocumentFlows.keep",
         "EXTENDED_FIELD_TYPES in OrderedSetType.__init__",
         "check_newer(EXTENDED_MANIFESTS) in *",
+        "check_newer(GUARDED_RESULTS) in GuestFunction._do",
+        "REPEATED_NAMES in Routes.check",
+        "CHECKED_PARTS in _text_of",
+        "ABSTENTIONS in as_logged",
     ),
 }
 """The branches that may change a result, although no history takes their old side."""

@@ -26,6 +26,7 @@ class Change(Enum):
     ROLE = ("denies if the other document cannot say, also under `not`; a deleted key of that space cannot be reused", False)
     ROLE_IN_HANDLER = ("is denied if it reads a role whose document is missing or fails; test the key first", False)
     DECIDING_LINK = ("decides on access, so a deleted key of its source's space cannot be reused", False)
+    LINKED_RECORD = ("withholds any field that its source hides and this record does not; give both the same markers", False)
     FEED = ("does not give its full feed to those whom `listing` admits; to grant it, declare `feed`", False)
     HOOK = ("also runs its __post_init__ or __init__ on input; make that harmless to repeat", True)
     REPEATED_NAME = ("answers 400 if it reads a repeated name of a query or form as one value; read it as a list", False)

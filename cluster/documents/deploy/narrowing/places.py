@@ -62,6 +62,7 @@ def _other_documents(declaration: Declaration) -> Iterator[tuple[str, Change]]:
 
     deciding = policy_links(declaration)
     yield from ((link.name, Change.DECIDING_LINK) for link in declaration.links if link.prefix in deciding)
+    yield from ((link.name, Change.LINKED_RECORD) for link in declaration.guarded_links)
 
 
 def _feeds(program: DocumentProgram) -> Iterator[Place]:
