@@ -14,6 +14,7 @@ custody.py           the rule for destroying replica data
 preemption.py        splits, snapshots and reads while a command is paused
 privacy.py           information leaks that chaos/privacy/ detects without the simulator
 revocation.py        access that is decided on a stale link, in the revocation cells of chaos/privacy/
+narrowing.py         failures that widen access, in the trials of chaos/privacy/
 leaks.py             information leaks to viewers, detected in seeds with two worlds
 
 The others have about one for each checker:
@@ -43,6 +44,7 @@ from chaos.mutants import (
     features,
     leaks,
     leases,
+    narrowing,
     operator_actions,
     placement,
     preemption,
@@ -75,6 +77,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *preemption.MUTANTS,
     *privacy.MUTANTS,
     *revocation.MUTANTS,
+    *narrowing.MUTANTS,
     *leaks.MUTANTS,
     *replicas.MUTANTS,
     *snapshots.MUTANTS,

@@ -12,7 +12,7 @@ from chaos.mutants.reads import hidden_fields_shown, viewers_share_a_view
 from cluster.documents.api import policies
 from cluster.documents.api.policies import ResolvedPolicy
 from cluster.documents.declaration import aggregates, class_reader
-from cluster.documents.deploy import privacy_check
+from cluster.documents.deploy import new_code, privacy_check
 from cluster.documents.execution import failures, program
 from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.execution.instance import DocumentInstance
@@ -143,6 +143,7 @@ def annotated_marker_ignored(patch: Patch) -> None:
 @mutant("the caller of a view chooses `who`", case="field/field policy/plain/view by NewType/hidden write/live")
 def caller_chooses_who(patch: Patch) -> None:
     patch.set(class_reader._ClassReader, "_report", lambda reader, code, problem: None)
+    patch.set(new_code, "chosen_viewers", lambda declaration: iter([]))
 
 
 @mutant(

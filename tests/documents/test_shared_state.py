@@ -26,14 +26,14 @@ declaration.class_reader:read_class deploy.freezing:_Freezer.freeze_class deploy
 deploy.loader:_execute pause_marks:pausable pause_marks:unpausable sandbox.constants:freeze_object sandbox.constants:seal
 sandbox.rewrite.flow_syntax:FlowSyntax._try state.errors:known_as state.load_registry:taking_census
 wasm.document_class:DocumentClasses._make_record wasm.engine.interpreter:JavaScript.compile
-wasm.engine.interpreter:JavaScript.load
+wasm.engine.interpreter:JavaScript.load truth:awaitable
 """
 """Functions that run only while modules are imported, or below `BundleLoader.load`, which is unpausable."""
 WHOLE = """
 api.document:Document.__init_subclass__ declaration.aggregates:Aggregate.__init_subclass__
 declaration.links:_Arrived._moot_read execution.get_requests:_whole execution.instance:_discard_inputs
 handlers.alarms:PendingHandlers.__init__
-handlers.alarms:PendingHandlers.reload handlers.event_encoding:encode_event handlers.messages:message_of
+handlers.alarms:PendingHandlers.reload handlers.messages:message_of
 handlers.refusals:constructor_of local_time.packing:installed_rules local_time.rules:_expand_transitions
 local_time.zones:_duration refusal:refusal_of sandbox.date_formats:_pattern sandbox.rounded_math:nearest
 sandbox.stdlib.csv_io:_shared_writer sandbox.text_encodings:encoding_of sandbox.type_factories:defined_class
@@ -42,12 +42,12 @@ state.values.annotations:_one state.values.record:Record.__init_subclass__ views
 views.contributions:decode_outline views.measures:Amount.add wasm.engine.component:_engine wasm.engine.component:_linker
 wasm.engine.core_module:core_engine wasm.engine.instance_cache:InstanceCache._new
 wasm.engine.instance_cache:InstanceCache.call wasm.engine.pages:_pagemap wasm.engine.pages:pages_are_known
-wasm.source_map:_numbers
+wasm.source_map:_numbers state.record_redaction:redactor_of_record deploy.new_code:deployable views.contributions:unpin_outline
 """
 """Functions that publish only complete values, which do not depend on who computed them, or that never reach a pause point."""
 OBJECTS = """
 fibers:FIBERS local_time.zones:NO_ZONES meter:METER quarantine:QUARANTINE source:_BRANCHES discarded:DISCARDED
-state.patches.trace:_UNTOUCHED
+state.patches.trace:_UNTOUCHED declaration.scopes:CLOSED deploy.ineffective.inference:NONE
 """
 """Module-level objects that change. The meter is saved with each fiber, and the others have no pause point in a change."""
 

@@ -30,6 +30,7 @@ _AGGREGATE_GATE: Final = """class Lines(Aggregate, source=Subject.line):
     def enter(self, who: Principal) -> bool:
         return self.is_member(who)
 """
+_FEED: Final = _AGGREGATE_GATE.replace("@read.gate", "gate = anyone\n\n    @read.feed")
 _SCOPED: Final = "class Lines(Aggregate, source=Subject.line):\n    gate = anyone\n    scoped = measure.{}\n"
 _INDEX: Final = 'index("text", scope="name", allow=Subject.{})'
 _RECORD: Final = """class Note(Record):
@@ -54,6 +55,7 @@ REJECTED: Final = {
     "to": Guard("the to= policy of an export", OPEN + _EXPORT.format("(to=is_staff)", "self.secret")),
     "listing": Guard("a listing policy", OPEN + _POLICY.format("listing", "self.is_staff(who)")),
     "aggregate gate": Guard("the gate of an aggregate", OPEN + _LINE, beside=_AGGREGATE_GATE),
+    "feed": Guard("the feed policy of an aggregate", OPEN + _LINE, beside=_FEED),
     "record policy": Guard("the policy of a record's field", OPEN, beside=_RECORD),
     "chain": Guard(ASKED_POLICY, OPEN + _CHAIN),
     "shared policy": Guard(ASKED_POLICY, OPEN + _POLICY.format('policy(shared_with="notes")', "self.is_staff(who)")),

@@ -49,7 +49,7 @@ class Bot(Document, space="bots"):
 
 
 async def deploy(node, space, cls, source=TICKET):
-    await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source))
+    await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source), force=True)
 
 
 async def employ(node, *agents, org="north"):

@@ -142,7 +142,7 @@ def test_every_part_of_a_declaration_that_holds_code_is_classified():
     """A new part must either be read by a row without verdicts, or be named here because its code has them."""
     attended = {"channels", "construct", "missing", "delete", "adopt", "identify", "connect", "routes"}
     attended |= {"gate", "command_gate", "guarded", "sources", "class_policies", "presence"}
-    subsets_of_exports = {"counted", "indexed"}
+    subsets = {"counted", "indexed", "guarded_links"}
     declaration = deploy(ALARM, "pass").declaration
     read = set()
 
@@ -156,4 +156,4 @@ def test_every_part_of_a_declaration_that_holds_code_is_classified():
             list(entry.functions(Recorder()))
     code = re.compile("Callable|Channel|Gate|Guarded|View|Export|Aggregate|Linked|Source|Routes|Presence|Flow|Hook")
     parts = {each.name for each in dataclasses.fields(Declaration) if code.search(each.type)}
-    assert parts - read == attended | subsets_of_exports
+    assert parts - read == attended | subsets

@@ -432,7 +432,7 @@ def test_an_ask_has_a_recipient_and_a_request_and_the_first_answer_closes_it(clo
     assert waits_of(clock.instance.dump()) == armed.NO_WAITS
 
 
-def test_the_recipient_of_an_ask_gets_the_whole_record(stage: Staged) -> None:
+def test_the_recipient_of_an_ask_gets_the_whole_record_if_it_is_disclosed(stage: Staged) -> None:
     """A worker that charges a card needs what nobody else may see."""
     document = stage("""
         from datetime import timedelta
@@ -447,7 +447,7 @@ def test_the_recipient_of_an_ask_gets_the_whole_record(stage: Staged) -> None:
 
             @on.message
             def pay(self, ctx: Command) -> None:
-                ctx.ask(ctx.sender, Card("ann", "4111"), then=self.paid, within=timedelta(days=1))
+                ctx.ask(ctx.sender, Card("ann", "4111"), then=self.paid, within=timedelta(days=1), disclose=True)
 
             @on.answer
             def paid(self, ctx: Command, receipt: Maybe[str]) -> None: ...

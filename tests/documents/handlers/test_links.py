@@ -103,8 +103,9 @@ def test_a_linked_value_is_an_ordinary_maybe(room: Linked) -> None:
 def test_only_newer_updates_from_linked_sources_count(room: Linked) -> None:
     room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
     before = room.instance.dump()
+    with pytest.raises(NotArmed):
+        room.update("people.card/ann", 1, 5, {"name": "Ann", "age": 4, "secret": ""})
     for link, epoch, index in (
-        ("people.card/ann", 1, 5),
         ("people.card/ann", 1, 4),
         ("people.card/eve", 1, 1),
         (".title/other", 1, 1),

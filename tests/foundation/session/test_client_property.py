@@ -7,6 +7,7 @@ tests.foundation.session.test_client_property FIRST COUNT`.
 
 from __future__ import annotations
 
+import math
 import random
 import sys
 from collections import deque
@@ -32,6 +33,7 @@ from cluster.foundation.session.client_events import (
 )
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
+from cluster.shard.apply import upgrades
 from tests.foundation.session.shard_model import BUNDLES, LOST, SESSIONS_MAX, WINDOW, Attempt, Payload, Shard, is_outcome
 from tests.seeds import first_seed
 
@@ -426,9 +428,10 @@ def answered(run: Run, call: Attempt) -> tuple[int, int, Failure | None]:
     return replies[0].epoch, replies[0].index, replies[0].failure
 
 
-def test_a_retry_is_recognised_although_code_whose_upgrade_failed_encoded_the_original() -> None:
+def test_a_retry_is_recognised_although_code_whose_upgrade_failed_encoded_the_original(monkeypatch) -> None:
     run = connected()
     run.shard.deploy(b"tally 4 sorts broken")
+    monkeypatch.setattr(upgrades, "RETRY_AFTER_FAILED_UPGRADE", math.inf)  # later formats reject the original
     call = run.other("a", "send", 0)
     assert answered(run, call) == answered(run, call) == (1, 3, None)
 

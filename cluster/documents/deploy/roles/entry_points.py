@@ -104,7 +104,10 @@ ENTRY_POINTS: Final[dict[str, Attended | Unattended]] = {
     "the gate of an aggregate": Unattended(
         "gate",
         "name the other document's policy with scope= and allow=",
-        lambda each: (gate.function for one in each.aggregates.values() for gate in (one.gate, one.feed) if gate),
+        lambda each: (one.gate.function for one in each.aggregates.values()),
+    ),
+    "the feed policy of an aggregate": Unattended(
+        "feed", _STATELESS, lambda each: (one.feed.function for one in each.aggregates.values() if one.feed)
     ),
     "the policy of a record's field": Unattended("policy", "guard the document's field or its rows instead", _record_policies),
     ASKED_POLICY: Unattended("policy", f"name the original policy directly, or {_OWN_STATE}", _shared_policies),
