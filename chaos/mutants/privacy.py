@@ -274,9 +274,9 @@ def old_export_in_new_measure(patch: Patch) -> None:
     patch.set(aggregates.AggregateDeclaration, "includes", lambda aggregate, outline, index="", feed=False: True)
 
 
-@mutant("a feed ignores `listing`", case="field/field policy/plain/aggregate/hidden write/unlisted key")
-def feed_ignores_listing(patch: Patch) -> None:
-    patch.set(queries, "check_may_list", lambda metadata, programs, gates, space, caller: None)
+@mutant("everyone gets the full feed", case="field/field policy/plain/aggregate/hidden write/unlisted key")
+def feed_ignores_its_policy(patch: Patch) -> None:
+    patch.set(queries.Aggregates, "_needs_public_feed", lambda aggregates, query, aggregate: False)
 
 
 @mutant(

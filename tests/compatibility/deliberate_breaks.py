@@ -14,6 +14,7 @@ BREAKS: Final = {
     # The warning was all that `moot dev` printed for the observed document.
     "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed|json moot dev .* lost \.printed",
     "the key `viewers_chosen`": r"json moot .* lost \S*\.viewers_chosen",
+    "the key `warns`": r"json moot space explain .* lost \.warns",
     "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed|cli moot .* lost --grpc-server=",
 }
 """The changelog's words for each break, and a regular expression for what `surface.breaks` reports about it."""

@@ -63,6 +63,7 @@ async def test_a_cluster_restarts_with_its_data_and_rejects_a_node_until_it_is_u
         live.local.start(forgotten)
         await live.healthy()
         if samples_of(release.version)["versions"]["bundle"] < RESTAMP_FROM:
+            await until(lambda: live.ask(forgotten, "FinishUpgrade", only_nodes=True), "the new release is required")
             await live.deploy("ledger", LEDGER)
         await until(lambda: live.ask(forgotten, "FinishUpgrade"), "the upgrade is finished")
         await append(3, upgrades=1)

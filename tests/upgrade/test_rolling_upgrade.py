@@ -79,10 +79,8 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
                 assert await releases_of(live) == [earlier, cluster.__version__, cluster.__version__]
 
             await soon(releases_are_shown)
-            await live.deploy("newer", SHOWCASE)
-            await client.send("newer", "vitrine", "show", {"name": "vase", "number": 100})
-            await deploy_over_unpinned_code(live, payouts)
-            await check_replicas(live, ("newer", "vitrine"), ("plain", "busy"))
+            await try_to_deploy(live, payouts)
+            await check_replicas(live, ("plain", "busy"))
             await live.restart_each(live.nodes[1:], code, load)
             assert (await client.read("plain", "idle")).value == payouts.view("plain")
             await check_replicas(live, ("plain", "idle"))
@@ -97,12 +95,16 @@ async def upgrade_and_return(live: MixedCluster, code: Path, earlier: str) -> No
         await check_replicas(live)
 
 
-async def deploy_over_unpinned_code(live: MixedCluster, payouts: Payouts) -> None:
-    """Deploy unchanged source through an upgraded node, so that older nodes must run it with the current rules."""
+async def try_to_deploy(live: MixedCluster, payouts: Payouts) -> None:
+    """An upgraded node checks new code, but does not log it, because the older node could not run it."""
     source = live.local.folder / "payout.py"
     source.write_text(payouts.sources["plain"])
-    done = await run_moot(live, "space", "deploy", "plain", str(source), at=live.nodes[-1])
-    assert done.json.get("changed"), done.out
+    before = await timeline(live, "plain")
+    checked = await run_moot(live, "space", "deploy", "plain", str(source), "--check", at=live.nodes[-1])
+    assert "differs" in checked.json, checked.out
+    refused = await run_moot(live, "space", "deploy", "plain", str(source), at=live.nodes[-1])
+    assert "finish-upgrade" in refused.json["error"]["message"]
+    assert await timeline(live, "plain") == before
     async with live.client(principal=OWNER) as client:
         await client.send("plain", "busy", "describe")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import cluster
-from chaos.live.load import SPACE, Load
+from chaos.live.load import LEDGER, SPACE, Load
 from chaos.live.processes import until
 from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.tools.local.local_cluster import LocalNode
@@ -83,7 +83,7 @@ async def check_mixed(live: OperatedCluster, load: Load) -> None:
 
 
 async def check_earlier_router(live: OperatedCluster) -> None:
-    """While only r2 is not upgraded, neither `finish-upgrade` nor a new space makes the cluster reject it."""
+    """While only r2 is not upgraded, neither `finish-upgrade` nor a deployment makes the cluster reject it."""
 
     async def is_listed() -> None:
         routers = json.loads(await live.moot("nodes", "--json"))["routers"]
@@ -91,9 +91,10 @@ async def check_earlier_router(live: OperatedCluster) -> None:
 
     await soon(is_listed)
     await live.moot("node", "finish-upgrade", code=4)
-    await live.deploy_source("hall", ROOM)
+    await live.moot("node", "finish-upgrade", "--only-nodes", code=4)
+    await live.moot("space", "deploy", "hall", str(LEDGER), code=4)
     async with live.client(live.local.find("r2")) as client:
-        await until(lambda: client.read("hall", KEY), "the earlier router serves the new space")
+        await until(lambda: client.read("room", KEY), "the earlier router serves")
 
 
 async def check_page_tokens(live: OperatedCluster) -> None:

@@ -148,6 +148,8 @@ async def test_a_data_directory_serves(stored, tmp_path):
             assert await timelines(live, payouts) == before
             async with live.client(principal=OWNER) as client:
                 assert SECRET in (await client.send("plain", "busy", "describe")).value, "it serves under its old rules"
+            assert "moot node finish-upgrade --only-nodes" in refused.err
+            await must(live, "node", "finish-upgrade", "--only-nodes")
             for space, source in payouts.sources.items():
                 await follow_remedy(live, refused.err, space, source, tmp_path)
 
@@ -175,6 +177,8 @@ async def test_an_archive_serves(stored, tmp_path):
         said = await must(live, "backup", "release")
         assert ("the upgrade is finished" in said) == payouts.is_restampable
         if not payouts.is_restampable:
+            assert "moot node finish-upgrade --only-nodes" in said
+            await must(live, "node", "finish-upgrade", "--only-nodes")
             for space, source in payouts.sources.items():
                 await follow_remedy(live, said, space, source, tmp_path)
             assert "afterward, run: moot node finish-upgrade" in said
