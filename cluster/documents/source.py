@@ -17,6 +17,7 @@ from typing import Final, TypeGuard
 from cluster.foundation.text_files import MARKS, utf8_of
 
 COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 _TYPE_STATEMENT: Final = re.compile(rb"^([ \t]*)type[ \t]+(\w+[ \t]*=)", re.MULTILINE)
 _CODING: Final = re.compile(rb"((?:[ \t\f]*(?:#[^\r\n]*)?(?:\r\n?|\n))??[ \t\f]*#[^\r\n]*?coding[:=][ \t]*)([-\w.]+)")
@@ -97,6 +98,21 @@ def walk(node: ast.AST) -> list[ast.AST]:
     for each in found:  # the list grows during iteration
         found += children(each)
     return found
+
+
+def own(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield a node and its descendants in depth-first order, without descending into functions."""
+    pending = [node]
+    while pending:
+        each = pending.pop()
+        yield each
+        if not isinstance(each, FUNCTIONS):
+            pending += reversed(children(each))
+
+
+def own_body(function: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[ast.AST]:
+    """Yield the nodes of a function's body, without descending into nested functions."""
+    return own(ast.Module(function.body, []))
 
 
 def binding(node: ast.AST) -> str:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from cluster.documents.api.document import anyone
 from cluster.documents.guards.origins import FieldGuard
 from cluster.documents.state import FieldSpec, StateType
-from cluster.documents.state.blob_store import inner_types
+from cluster.documents.state.nested_types import inner_types
 from cluster.documents.state.record_redaction import Policy
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.stored_formats.rules import GUARDED_RESULTS

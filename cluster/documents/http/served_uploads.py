@@ -14,8 +14,11 @@ from typing import Final
 from cluster.documents import canonical_json
 from cluster.documents.http.requests import body_of
 
-_PAGE: Final = re.compile("html|xml|xsl|multipart", re.IGNORECASE)
-"""Part of every media type that a browser opens as a page with scripts, also if it is one of several in a header."""
+_PAGE: Final = re.compile(rb'"media_type":"(?:[^"\\]|\\.)*?(?i:html|xml|xsl|multipart)')
+"""In an encoded response, a media type that a browser opens as a page with scripts, also if it is one of several in a header.
+
+It cannot match within the body, whose quotes are escaped.
+"""
 
 
 def with_safe_disposition(response: bytes, uploads: Container[str]) -> bytes:
@@ -23,8 +26,10 @@ def with_safe_disposition(response: bytes, uploads: Container[str]) -> bytes:
 
     uploads: the hashes of the document's blobs.
     """
+    if not _PAGE.search(response):
+        return response
     plain = canonical_json.decode(response)
-    if not _PAGE.search(plain.get("media_type", "")) or hashlib.sha256(body_of(plain)).hexdigest() not in uploads:
+    if hashlib.sha256(body_of(plain)).hexdigest() not in uploads:
         return response
     plain.setdefault("headers", {}).setdefault("content-disposition", "attachment")
     return canonical_json.encode(plain)

@@ -26,6 +26,7 @@ from cluster.documents import canonical_json
 from cluster.documents.meter import charge, paced
 from cluster.documents.state import FieldSpec, Journal, Record, StateRoot, StateType
 from cluster.documents.state.journal import Write
+from cluster.documents.state.nested_types import types_within
 from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.state.values.blob import (
     Blob,
@@ -82,31 +83,7 @@ def files_of(state: bytes) -> dict[str, int]:
 
 def holds_blobs(kind: StateType) -> bool:
     """Whether values of a type may be or contain blobs."""
-    return _holds(kind, set())
-
-
-def _holds(kind: StateType, seen: set[StateType]) -> bool:
-    if isinstance(kind, BlobType):
-        return True
-    if kind in seen:
-        return False
-    seen.add(kind)
-    return any(_holds(part, seen) for part in inner_types(kind))
-
-
-def inner_types(kind: StateType) -> list[StateType]:
-    """Return the types nested directly in a type. Key types are omitted, because keys cannot be blobs or tables."""
-    if isinstance(kind, MembersType):
-        return list(kind.fields.values())
-    if isinstance(kind, OptionalType):
-        return [kind.inner]
-    if isinstance(kind, FixedTupleType):
-        return list(kind.items)
-    if isinstance(kind, ListType | TupleType | OrderedSetType):
-        return [kind.item]
-    if isinstance(kind, DictType):
-        return [kind.value]
-    return [kind.row] if isinstance(kind, TableType) else []
+    return any(isinstance(each, BlobType) for each in types_within([kind]))
 
 
 def hidden_store() -> dict[str, FieldSpec]:

@@ -18,8 +18,9 @@ from weakref import WeakKeyDictionary
 from cluster.documents import canonical_json
 from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, paced
 from cluster.documents.runtime import Settings
-from cluster.documents.state.blob_store import inner_types, sent_form
+from cluster.documents.state.blob_store import sent_form
 from cluster.documents.state.json_coercion import coerce_json, item_type
+from cluster.documents.state.nested_types import inner_types
 from cluster.documents.state.types import MembersType, StateType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.scalars import EnumType

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 from cluster.documents.api.policies import Mistake
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.state import StateType
-from cluster.documents.state.blob_store import inner_types
+from cluster.documents.state.nested_types import inner_types, types_within
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.table import TableType
 
@@ -42,14 +42,5 @@ def unscreened_results(declaration: Declaration) -> Iterator[Mistake]:
 
 def _records_in(kinds: Iterable[StateType], opaque: Collection[str] = ()) -> set[str]:
     """Return the names of the records within these types, without looking into those named `opaque`."""
-    found = set()
-    pending = list(kinds)
-    while pending:
-        kind = pending.pop()
-        if isinstance(kind, RecordType):
-            is_seen = kind.name in found
-            found.add(kind.name)
-            if is_seen or kind.name in opaque:
-                continue
-        pending += inner_types(kind)
-    return found
+    within = types_within(kinds, lambda kind: () if kind.name in opaque else inner_types(kind))
+    return {kind.name for kind in within if isinstance(kind, RecordType)}

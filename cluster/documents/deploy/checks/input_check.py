@@ -9,7 +9,7 @@ from cluster.documents.declaration.channels import Channel, View
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import StateType
-from cluster.documents.state.blob_store import inner_types
+from cluster.documents.state.nested_types import inner_types, types_within
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.input_hooks import has_own_constructor
 from cluster.documents.state.values.record import RecordType
@@ -36,19 +36,14 @@ def input_types(program: DocumentProgram) -> list[StateType]:
     takers: list[Channel | View] = [*declaration.channels.values(), *declaration.answers.values(), *declaration.views]
     if declaration.construct is not None:
         takers.append(declaration.construct)
-    pending = [one.type for taker in takers for one in taker.parameters] + program.body_types.all
+    kinds = [one.type for taker in takers for one in taker.parameters] + program.body_types.all
     if declaration.presence is not None:
-        pending.append(declaration.presence.type)
+        kinds.append(declaration.presence.type)
+    return types_within(kinds, _parts_and_keys)
 
-    found: dict[StateType, None] = {}
-    while pending:
-        kind = pending.pop()
-        if kind not in found:
-            found[kind] = None
-            pending += inner_types(kind)
-            if isinstance(kind, DictType):
-                pending.append(kind.key)
-    return list(found)
+
+def _parts_and_keys(kind: StateType) -> list[StateType]:
+    return [kind.key, kind.value] if isinstance(kind, DictType) else inner_types(kind)
 
 
 def _takes_fields(kind: RecordType) -> bool:

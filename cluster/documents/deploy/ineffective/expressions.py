@@ -28,10 +28,10 @@ from cluster.documents.deploy.ineffective.inference import (
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.flow_calls import Wait
-from cluster.documents.source import children, walk
+from cluster.documents.source import own_body, walk
 from cluster.ids import Principal
 
-_DECIDING: Final = frozenset({"policy", "gate", "listing", "feed", "delete"})
+DECIDING: Final = frozenset({"policy", "gate", "listing", "feed", "delete"})
 """The decorators of functions whose result is a permission."""
 _EQUALITIES: Final = (ast.Eq, ast.NotEq, ast.Is, ast.IsNot)
 _SHOWN_MAX: Final = 60
@@ -123,7 +123,7 @@ class _Checker:
 
     def _is_predicate(self, definition: Definition) -> bool:
         decorators = {ast.unparse(each).partition("(")[0].partition(".")[2] for each in definition.decorator_list}
-        return annotated(definition.returns, self._module) == Instance(bool) or not decorators.isdisjoint(_DECIDING)
+        return annotated(definition.returns, self._module) == Instance(bool) or not decorators.isdisjoint(DECIDING)
 
     # Discarded results
 
@@ -163,7 +163,7 @@ class _Checker:
         """Whether a function is called only for the truth of its result."""
         if not isinstance(callee, Exactly) or not is_function(callee):
             return False
-        if any(mark.kind in _DECIDING - {"delete"} for mark in marks_of(callee.value)):
+        if any(mark.kind in DECIDING - {"delete"} for mark in marks_of(callee.value)):
             return True
         return self._definitions.result_of(callee.value) == Instance(bool) and self._only_computes(callee)
 
@@ -220,14 +220,9 @@ def _outcomes(statement: ast.expr) -> list[ast.expr]:
     return found
 
 
-def _results_of(definition: Definition) -> Iterator[ast.expr]:
-    """Yield the expressions that a function returns."""
-    nodes: list[ast.AST] = [*definition.body]
-    for node in nodes:  # the list grows during iteration
-        if isinstance(node, ast.Return) and node.value is not None:
-            yield node.value
-        elif not isinstance(node, Definition | ast.expr):
-            nodes += children(node)
+def _results_of(definition: Definition) -> list[ast.expr]:
+    """Return the expressions that a function returns."""
+    return [node.value for node in own_body(definition) if isinstance(node, ast.Return) and node.value is not None]
 
 
 def _literal_truth(tested: ast.expr) -> _Flaw | None:

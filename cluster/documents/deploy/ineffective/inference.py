@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 from cluster.documents.api.policy_signatures import family
 from cluster.documents.handlers.context import Command, Maybe
 from cluster.documents.handlers.flow_calls import Wait
-from cluster.documents.source import binding, children, parameters_of, walk
+from cluster.documents.source import binding, own_body, parameters_of, walk
 from cluster.documents.state import OrderedSet, Table
 from cluster.ids import Principal
 
@@ -94,7 +94,7 @@ class Definitions:
         module, definition = found
         if isinstance(definition, ast.AsyncFunctionDef):
             return Instance(CoroutineType, (annotated(definition.returns, module),))
-        if _yields(definition):
+        if any(isinstance(node, ast.Yield | ast.YieldFrom) for node in own_body(definition)):
             return Instance(GeneratorType)
         return annotated(definition.returns, module)
 
@@ -369,14 +369,3 @@ def _awaited(awaitable: Inferred) -> Inferred:
         case Instance(cls, (result,)) if cls in (CoroutineType, Wait):
             return result
     return None
-
-
-def _yields(definition: Definition) -> bool:
-    """Whether a function is a generator."""
-    nodes: list[ast.AST] = [*definition.body]
-    for node in nodes:  # the list grows during iteration
-        if isinstance(node, ast.Yield | ast.YieldFrom):
-            return True
-        if not isinstance(node, Definition | ast.Lambda):
-            nodes += children(node)
-    return False

@@ -12,10 +12,10 @@ from typing import Final
 
 from cluster.documents.api.document import marks_of
 from cluster.documents.deploy.checks.findings import Finding
+from cluster.documents.deploy.ineffective.expressions import DECIDING
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.source import parameters_of, walk
 
-_DECIDING: Final = frozenset(("gate", "policy", "delete"))
 _FALSE_DEFAULTS: Final = frozenset(("False", "None", "[]", "()", "{}", "list()", "set()", "frozenset()", "dict()"))
 
 
@@ -47,7 +47,7 @@ def _deciding_functions(program: DocumentProgram) -> Iterator[tuple[str, ast.Fun
             for function in definition.body:
                 if not isinstance(function, ast.FunctionDef):
                     continue
-                if any(mark.kind in _DECIDING for mark in marks_of(vars(owner).get(function.name))):
+                if any(mark.kind in DECIDING for mark in marks_of(vars(owner).get(function.name))):
                     yield program.files[str(module.__file__)], function
 
 

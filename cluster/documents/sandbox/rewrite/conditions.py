@@ -15,8 +15,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.documents.portable.inserted_code import call, rewrite_conditions
-from cluster.documents.sandbox.rewrite.flow_syntax import own
-from cluster.documents.source import children
+from cluster.documents.source import children, own_body
 
 _NEVER_CHECKED: Final = frozenset({"@at", "@begin", "@contains", "@is_same", "@pass_fault", "@step", "@tested", "@unset"})
 """The inserted variables and functions whose values need no check."""
@@ -66,7 +65,7 @@ def _tested(node: ast.expr) -> ast.expr:
 
 
 def _test_results(function: ast.FunctionDef) -> None:
-    for node in own(ast.Module(function.body, [])):
+    for node in own_body(function):
         if isinstance(node, ast.Return) and node.value is not None:
             node.value = _tested(node.value)
 

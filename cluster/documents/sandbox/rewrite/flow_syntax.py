@@ -20,9 +20,8 @@ from collections.abc import Callable, Iterator, Set
 from typing import Final, NamedTuple
 
 from cluster.documents.portable.inserted_code import assign, call, load
-from cluster.documents.source import binding, children
+from cluster.documents.source import FUNCTIONS, binding, children, own
 
-FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 PAUSES: Final = {"sleep": "after", "until": "at"}
 """Maps each method that pauses a flow to the `ctx` method that sets the alarm."""
 _GROUPS: Final = ("all", "first")
@@ -87,14 +86,6 @@ class Site(NamedTuple):
     kind: str
     said: ast.expr | None
     at: ast.Call
-
-
-def own(node: ast.AST) -> Iterator[ast.AST]:
-    """Yield a node and its descendants, without descending into nested functions."""
-    yield node
-    if not isinstance(node, FUNCTIONS):
-        for child in children(node):
-            yield from own(child)
 
 
 def _waits(node: ast.AST) -> bool:

@@ -12,8 +12,8 @@ import ast
 from collections.abc import Iterator, Sequence, Set
 from typing import Final, NamedTuple
 
-from cluster.documents.sandbox.rewrite.flow_syntax import FUNCTIONS, Choice, Refuse, Step, own
-from cluster.documents.source import COMPREHENSIONS, binding, children, defaults_of, walk
+from cluster.documents.sandbox.rewrite.flow_syntax import Choice, Refuse, Step
+from cluster.documents.source import COMPREHENSIONS, FUNCTIONS, binding, children, defaults_of, own, walk
 
 _Names = frozenset[str]
 _NONE: Final[_Names] = frozenset()

@@ -28,10 +28,10 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Any, Final, NamedTuple
 
 from cluster.documents.portable.inserted_code import arguments, assign, call, load, place_below, store
-from cluster.documents.sandbox.rewrite.flow_syntax import Choice, FlowSyntax, Refuse, Site, Step, own
+from cluster.documents.sandbox.rewrite.flow_syntax import Choice, FlowSyntax, Refuse, Site, Step
 from cluster.documents.sandbox.rewrite.flow_variables import find_kept
 from cluster.documents.sandbox.rewrite.instrument import yields
-from cluster.documents.source import bases_in, children, classes_in, parameters_of, walk
+from cluster.documents.source import bases_in, children, classes_in, own_body, parameters_of, walk
 
 AGAIN: Final = " again"
 """The name suffix of the handler that retries a segment of a flow."""
@@ -158,7 +158,7 @@ class _Flow:
         if any(yields(function)):
             refuse(function, f"{name} is a flow, so it cannot use yield", "return a list")
 
-        for node in own(ast.Module(function.body, [])):
+        for node in own_body(function):
             match node:
                 case ast.Attribute(value=ast.Call(func=ast.Name(id="super")), attr=attribute) if attribute in self._flows:
                     refuse(

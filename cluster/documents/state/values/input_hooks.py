@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from cluster.documents.meter import charge, paced
+from cluster.documents.state.nested_types import inner_types, types_within
 from cluster.documents.state.node import clone, set_parent, set_slot
 from cluster.documents.state.types import StateType
 from cluster.documents.state.values.dicts import DictType
@@ -31,11 +32,9 @@ def hooked_records(kind: StateType) -> tuple[RecordType, ...]:
     if first is None:
         return ()
     if first.hooked is None:
-        found = [first]
-        for record in found:  # the list grows during iteration
-            inner = dict.fromkeys(map(_record_in, record.fields.values()))
-            found += [each for each in inner if each is not None and each not in found]
-        first.hooked = tuple(each for each in found if each.finishes or has_own_constructor(each))
+        within = types_within([first], lambda outer: () if _record_in(outer) is None else inner_types(outer))
+        records = [each for each in within if isinstance(each, RecordType)]
+        first.hooked = tuple(each for each in records if each.finishes or has_own_constructor(each))
     return first.hooked
 
 
