@@ -10,7 +10,7 @@ import pytest
 from cluster.documents.deploy.version_check import names_gone
 from cluster.errors import InvalidBundle, PermissionDenied, UnknownDocument
 from cluster.simulate import load
-from tests.documents.conftest import deployed, loaded
+from tests.documents.conftest import loaded
 
 HEAD = "from datetime import timedelta\nfrom moot import Command, Document, Principal, anyone, field, link, on, read\n"
 CLUB = """
@@ -73,16 +73,8 @@ def test_a_missing_name_is_not_blamed_on_a_cycle(tmp_path):
         load(tmp_path / "a.py")
 
 
-def test_a_gate_that_needs_a_link_to_create_the_document_is_rejected():
-    source = HEAD + "lobbies = None" + CLUB + LOBBY.format(club="Club", gate="who in self.roster.get([])")
-    with pytest.raises(InvalidBundle, match="empty-link: the gate reads roster"):
-        deployed(source, entry="document:Lobby")
-    assert deployed(source.replace('Document, on_missing="create"', "Document"), entry="document:Lobby")
-    assert deployed(source.replace("who in self.roster.get([])", "who.agent == 'ann'"), entry="document:Lobby")
-
-
 def test_a_first_use_that_creates_nothing_is_explained(tmp_path):
-    gate = "self.roster.present and who in self.roster.value"
+    gate = "who in self.roster.get([])"
     written(tmp_path, game="lobbies = None" + CLUB + LOBBY.format(club="Club", gate=gate))
     lobby = load(tmp_path / "game.py:Lobby").simulate(by=None)
     with pytest.raises(UnknownDocument, match="links are still empty"):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.documents.state import StateType
-from cluster.documents.state.nested_types import inner_types, types_within
+from cluster.documents.state.values.nested_types import inner_types, types_within
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.table import unsendable
 

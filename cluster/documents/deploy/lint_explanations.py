@@ -826,11 +826,11 @@ _OTHERS: Final = (
     ),
     Explanation(
         "empty-link",
-        "Without a test of `.present`: a gate or policy that admits if a link is empty, or a gate that reads a link in a class "
-        'with `on_missing="create"`',
+        "Without a test of `.present`: a gate or policy that admits if a link is empty. In a class with "
+        '`on_missing="create"`, also a gate that does not evidently admit only by the value of a link',
         "a test of `.present` that decides who has access without a value, or explicit creation",
         "A link is empty if its source is deleted or fails, and while a first use creates the document. The policy would then "
-        "ignore a list of members or of bans.",
+        "ignore a list of bans.",
         _LOBBY.format(""),
         _LOBBY.format("        if not self.club.present:\n            return who.agent == 'host'\n"),
         entry="document:Stage",

@@ -1,17 +1,19 @@
 """Finds the policies that guard a stored value, so that they still hold when document code hands the value to a client.
 
 A value is guarded by every `field.visible` on its path from the root: that of its document field or its row, and those of the
-record fields that enclose it. Its parents give that path. A copy of a record and a removed value have no path, so a run that
-may return them records their origin in `METER.origins`.
+record fields that enclose it. Its parents give that path. A copy and a removed value have no path, so a run that may return
+them records their origin in `METER.origins`. If the run stores them again, a public place or one with a policy replaces that
+origin. A private place does not, because it shows them to nobody.
 
 Invariant: tracking costs no steps and changes no value, so it cannot affect a command that never consults it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from itertools import pairwise
+from typing import Any, NamedTuple
 
 from cluster.documents.state.node import Node
 from cluster.documents.state.record_redaction import Policy
@@ -55,57 +57,100 @@ class _Origin(NamedTuple):
     checks: tuple[Check, ...] = ()
     rows: FieldGuard | None = None
 
+    def joined(self, other: _Origin) -> _Origin:
+        """Return the guards of both places."""
+        return _Origin(tuple(dict.fromkeys(self.checks + other.checks)), self.rows or other.rows)
+
 
 class Origins:
-    """The origins of the values in one command or read."""
+    """The origins of the values in one command or read.
 
-    __slots__ = ("_guards", "_noted")
+    private: the names of the private fields of the document.
+    """
 
-    def __init__(self, guards: Mapping[str, FieldGuard]) -> None:
+    __slots__ = ("_guards", "_noted", "private")
+
+    def __init__(self, guards: Mapping[str, FieldGuard], private: Collection[str]) -> None:
         self._guards = guards
-        self._noted: dict[int, tuple[Node, _Origin]] = {}
+        self.private = private
+        self._noted: dict[int, tuple[object, _Origin]] = {}
         """By the value's id. An entry references its value, so that the id is not reused."""
 
-    def note(self, value: Node, original: Node) -> None:
-        """Give a copy the origin of its original. A value that is about to be removed is its own original."""
+    def note(self, copy: object, original: object) -> None:
+        """Give a copy the origin of its original. Either may be a plain list or dict."""
         origin = self._origin_of(original)
+        if origin is not None:
+            self._noted[id(copy)] = copy, origin
+
+    def note_leaving(self, value: Node) -> None:
+        """Record the origin of a value that is about to leave its place. It keeps those of its earlier places too."""
+        origin = self._with_noted(self._origin_of(value), value)
         if origin is not None:
             self._noted[id(value)] = value, origin
 
-    def checks_of(self, value: Node) -> tuple[Check, ...]:
-        """Return the checks that guard a value: those of its place if it is stored, and otherwise those of its origin."""
+    def note_version(self, version: Record, row: Record) -> None:
+        """Give an earlier version of a row the row's origin. The row's policy must admit both."""
+        checks = self.checks_of(row)
+        own = [Check(check.policy, check.field, version) for check in checks if check.subject is row]
+        self._noted[id(version)] = version, _Origin((*checks, *own))
+
+    def checks_of(self, value: object) -> tuple[Check, ...]:
+        """Return the checks that guard a value."""
         origin = self._origin_of(value)
         return () if origin is None else origin.checks
 
-    def _origin_of(self, value: Node) -> _Origin | None:
+    def _origin_of(self, value: object) -> _Origin | None:
+        """Return the origin of a value, or None if neither it nor an ancestor is stored or noted."""
+        if not isinstance(value, Node):
+            return self._with_noted(None, value)
+
         path = [value]
         while (parent := path[-1]._parent) is not None:
             path.append(parent)
+        path.reverse()
 
-        origin = _Origin()
-        top = len(path) - 1
-        if not path[top]._moot_is_root:
-            top = next((at for at, each in enumerate(path) if id(each) in self._noted), -1)
-            if top < 0:
-                return None
-            origin = self._noted[id(path[top])][1]
-
-        for at in range(top, 0, -1):
-            origin = self._below(origin, path[at], path[at - 1])
+        is_stored = path[0]._moot_is_root
+        origin = _Origin() if is_stored else self._with_noted(None, path[0])
+        is_private = False
+        for parent, child in pairwise(path):
+            if parent._moot_is_root:
+                origin = self._of_field(child._slot)
+                is_private = child._slot in self.private
+            elif origin is not None:
+                visibility = _visibility_of(parent, child)
+                origin = _below(origin, parent, child, visibility)
+                if visibility != "public":
+                    is_private = visibility == "private"
+            if is_private or not is_stored:
+                origin = self._with_noted(origin, child)
         return origin
 
-    def _below(self, origin: _Origin, parent: Node, child: Node) -> _Origin:
-        """Return the origin of a child, given that of its parent."""
-        if parent._moot_is_root and (guard := self._guards.get(child._slot)) is not None:
-            if guard.by_row:
-                return _Origin(rows=guard)
-            return _Origin((Check(guard.policy, guard.field, None),))
+    def _with_noted(self, origin: _Origin | None, value: object) -> _Origin | None:
+        """Add what has been noted about a value to an origin."""
+        noted = self._noted.get(id(value))
+        if noted is None:
+            return origin
+        return noted[1] if origin is None else origin.joined(noted[1])
 
-        if origin.rows is not None and isinstance(child, Record):
-            return _Origin((Check(origin.rows.policy, origin.rows.field, child),))
+    def _of_field(self, name: str) -> _Origin:
+        guard = self._guards.get(name)
+        if guard is None:
+            return _Origin()
+        if guard.by_row:
+            return _Origin(rows=guard)
+        return _Origin((Check(guard.policy, guard.field, None),))
 
-        if isinstance(parent, Record):
-            visibility = record_type_of(type(parent)).visibility_of(child._slot, viewing=True)
-            if callable(visibility):
-                return _Origin((*origin.checks, Check(visibility, "", parent)))
-        return origin
+
+def _visibility_of(parent: Node, child: Node) -> Any:
+    if isinstance(parent, Record):
+        return record_type_of(type(parent)).visibility_of(child._slot, viewing=True)
+    return "public"
+
+
+def _below(origin: _Origin, parent: Node, child: Node, visibility: Any) -> _Origin:
+    """Return the origin of a child, given that of its parent."""
+    if origin.rows is not None and isinstance(child, Record):
+        return _Origin((*origin.checks, Check(origin.rows.policy, origin.rows.field, child)))
+    if callable(visibility) and isinstance(parent, Record):
+        return _Origin((*origin.checks, Check(visibility, "", parent)))
+    return origin

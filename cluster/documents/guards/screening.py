@@ -3,7 +3,7 @@
 The search runs once, while the value's objects exist. Its result then screens the JSON form for any number of recipients.
 
 A hidden value becomes null where it is optional, and a hidden collection is empty. Otherwise the nearest enclosing collection
-omits the entry, or the nearest enclosing optional value becomes null.
+omits the entry, or the nearest enclosing optional value becomes null. A tuple of fixed length is treated like a record.
 
 Invariant: a screened form contains no part of a value whose check failed. Screening never modifies the form that it is given.
 """
@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
+from itertools import count
 from typing import Any, Final
 
 from cluster.documents.guards.origins import Check, Origins, Passes
@@ -23,6 +24,7 @@ from cluster.documents.state.values.dicts import Dict, DictType, Keyed
 from cluster.documents.state.values.lists import List, ListType
 from cluster.documents.state.values.record import Record, record_type_of
 from cluster.documents.state.values.table import Table
+from cluster.documents.state.values.tuples import FixedTupleType, TupleType
 
 _HIDDEN: Final = object()
 _COLLECTIONS: Final = (List, Keyed, list, tuple, dict)
@@ -34,7 +36,7 @@ class Guarded:
     """A value that is guarded, or that contains guarded values.
 
     checks: those that its enclosing values do not already have.
-    parts: a record's guarded fields by name, or a collection's guarded entries by position.
+    parts: a record's guarded fields by name, or the guarded entries of a collection or tuple by position.
     """
 
     checks: tuple[Check, ...]
@@ -83,9 +85,10 @@ class Guarded:
             return {name: entry for name, entry in zip(form, entries, strict=True) if entry is not _HIDDEN}
         return [entry for entry in entries if entry is not _HIDDEN]
 
-    def _screen_fields(self, form: dict[str, Any], passes: Passes) -> Any:
-        shown = dict(form)
-        for name, member in form.items():
+    def _screen_fields(self, form: Any, passes: Passes) -> Any:
+        shown = form.copy()
+        members = form.items() if isinstance(form, dict) else enumerate(form)
+        for name, member in members:
             if name in self.parts:
                 shown[name] = self.parts[name]._screen(member, passes)
                 if shown[name] is _HIDDEN:
@@ -108,27 +111,29 @@ def find_guarded(value: object, kind: StateType | None = None) -> Guarded | None
 
 def find_in_result(value: object, kind: StateType) -> Guarded | None:
     """Like `find_guarded`, for the value that ends a run. Tracking stops, because validation will copy the value."""
+    if METER.origins is None:
+        raise RuntimeError("the result cannot be screened, because the origins of its values were not tracked")
     guarded = find_guarded(value, kind)
     METER.origins = None
     return guarded
 
 
 def _find(value: object, kind: StateType | None, outer: tuple[Check, ...], origins: Origins) -> Guarded | None:
-    checks: tuple[Check, ...] = ()
-    if isinstance(value, Node):
-        checks = tuple([check for check in origins.checks_of(value) if check not in outer])
+    checks = tuple([check for check in origins.checks_of(value) if check not in outer])
+    declared = kind and kind.without_none
 
     parts = {}
-    for step, part, part_kind in _parts_of(value, kind):
+    for step, part, part_kind in _parts_of(value, declared):
         if isinstance(part, _MAY_HOLD_NODES) and (found := _find(part, part_kind, outer + checks, origins)) is not None:
             parts[step] = found
 
     if not checks and not parts:
         return None
-    return Guarded(checks, parts, isinstance(kind, OptionalType), isinstance(value, _COLLECTIONS))
+    is_collection = isinstance(value, _COLLECTIONS) and not isinstance(declared, FixedTupleType)
+    return Guarded(checks, parts, isinstance(kind, OptionalType), is_collection)
 
 
-def _parts_of(value: object, kind: StateType | None) -> Iterable[tuple[str | int, object, StateType | None]]:
+def _parts_of(value: object, declared: StateType | None) -> Iterable[tuple[str | int, object, StateType | None]]:
     """Return the children of a value in the order of its JSON form, each with its name or position and its type."""
     if isinstance(value, Record):
         record_type = record_type_of(type(value))
@@ -140,9 +145,11 @@ def _parts_of(value: object, kind: StateType | None) -> Iterable[tuple[str | int
     if not isinstance(entries, list | tuple):
         return ()
 
+    if isinstance(declared, FixedTupleType):
+        return zip(count(), entries, declared.items, strict=False)  # validation rejects another length
+
     entry_kind = None
-    declared = kind and kind.without_none
-    if isinstance(declared, ListType):
+    if isinstance(declared, ListType | TupleType):
         entry_kind = declared.item
     elif isinstance(declared, DictType):
         entry_kind = declared.value

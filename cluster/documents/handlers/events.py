@@ -7,8 +7,9 @@
 
 An event is published only if its command succeeds. It is encoded as JSON immediately, so later changes to the object have no
 effect. The gate, the policy `to` and the policies of the stored values in the event must admit a viewer both right after the
-command and at delivery. `to` must also admit the viewer in the state at the `emit`, which is rebuilt only if the command then
-wrote what the policy reads. `to` receives a copy of the event object, because the JSON omits some data, such as a Blob's bytes.
+command and at delivery. All but the gate must also admit the viewer at the `emit`, with the rows as they were then. That state
+is rebuilt only if the command then wrote what a policy reads. `to` receives a copy of the event object, because the JSON omits
+some data, such as a Blob's bytes.
 
 Invariant: events do not affect the state, the result or the digest chain, so replicas without viewers can ignore them. The
 shard's feed delivers events to viewers.
@@ -19,20 +20,22 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.api.document import Document, anyone, is_policy
 from cluster.documents.api.policies import NOBODY
 from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
-from cluster.documents.guards.earlier_state import EarlierState
+from cluster.documents.guards.earlier_state import EarlierState, current_version
 from cluster.documents.guards.origins import Check
 from cluster.documents.guards.screening import find_guarded
 from cluster.documents.handlers.event_encoding import encode_event
-from cluster.documents.meter import METER, charge, charge_items, uncounted
+from cluster.documents.meter import METER, charge, charge_items, charge_since, uncounted
 from cluster.documents.runtime import Emission
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Changes, Event, FieldSpec, Record
-from cluster.documents.stored_formats.rules import EVENT_POLICIES
+from cluster.documents.state.locations import WRITTEN_SHIFT
+from cluster.documents.state.values.record import record_type_of
+from cluster.documents.stored_formats.rules import EVENT_POLICIES, GUARDED_RESULTS
 from cluster.foundation.payloads import Redacted
 from cluster.ids import Principal
 
@@ -46,7 +49,7 @@ EVENTS_BYTES_MAX: Final = 16 * 1024
 EMIT_STEPS: Final = 8
 
 _ADMITTED_LATE: Final = (
-    "its policy admits a viewer only because of a write after the emit: emit after that write to reach this viewer, "
+    "a policy admits a viewer only because of a write after the emit: emit after that write to reach this viewer, "
     "or store the recipient in the event and use a policy that takes (self, event, who)"
 )
 _HOLDS_HIDDEN: Final = (
@@ -63,6 +66,7 @@ class _Emitted:
     is_bound: whether the policy was passed as a bound method, so that Python has already resolved overrides.
     writes_before: the number of writes that the command had made.
     checks: those of the stored values in the event.
+    as_emitted: the same checks, with copies of their rows and records.
     """
 
     name: str
@@ -73,6 +77,7 @@ class _Emitted:
     is_bound: bool
     writes_before: int
     checks: tuple[Check, ...]
+    as_emitted: tuple[Check, ...]
 
 
 def emit(event: Event, to: Callable[..., bool] | None, writes_before: int, *, discloses: bool) -> None:
@@ -110,7 +115,18 @@ def emit(event: Event, to: Callable[..., bool] | None, writes_before: int, *, di
             shown = event._clone()
     guarded = None if discloses else find_guarded(event)
     checks = () if guarded is None else tuple(dict.fromkeys(guarded.all_checks()))
-    METER.emitted = [*emitted, _Emitted(type(event).__name__, body, size, policy, shown, is_bound, writes_before, checks)]
+    as_emitted = tuple(map(_with_current_version, checks))
+    name = type(event).__name__
+    METER.emitted = [*emitted, _Emitted(name, body, size, policy, shown, is_bound, writes_before, checks, as_emitted)]
+
+
+def _with_current_version(check: Check) -> Check:
+    """Return a check that later changes to its row or record do not affect. The copy is charged like a write."""
+    subject = check.subject
+    if subject is None:
+        return check
+    charge_since(GUARDED_RESULTS, record_type_of(type(subject)).size(subject) >> WRITTEN_SHIFT)
+    return Check(check.policy, check.field, current_version(subject))
 
 
 def take(evaluator: Evaluator, specs: Mapping[str, FieldSpec], changes: Changes | None) -> list[Emission]:
@@ -118,21 +134,24 @@ def take(evaluator: Evaluator, specs: Mapping[str, FieldSpec], changes: Changes 
     emitted = METER.emitted
     METER.emitted = []
     writes = [] if changes is None else changes.operations
+    rebuilt: dict[tuple[str, int], Any] = {}
     emissions = []
     for one in emitted:
         to = None
-        earlier = None
         if one.policy is not None:
             policy = one.policy if one.is_bound else evaluator.resolve(one.policy)
             to = Check(policy, "events", one.shown)
-            if one.writes_before < len(writes):
-                earlier = EarlierState(specs, writes[one.writes_before :])
 
-        if to is None and not one.checks and evaluator.gate is anyone:
+        is_restricted = to is not None or bool(one.checks)
+        if not is_restricted and evaluator.gate is anyone:
             emissions.append(Emission(one.name, one.body, None))
             continue
-        audience = _Audience(evaluator, one.name, to, earlier, one.checks)
-        admits = None if to is None and not one.checks else audience.admits
+
+        earlier = None
+        if is_restricted and one.writes_before < len(writes):
+            earlier = EarlierState(specs, writes[one.writes_before :], rebuilt)
+        audience = _Audience(evaluator, one, to, earlier)
+        admits = audience.admits if is_restricted else None
         emissions.append(Emission(one.name, one.body, admits, audience))
     return emissions
 
@@ -145,16 +164,15 @@ class _Audience:
     earlier: the state at the `emit`, if the command wrote after it.
     """
 
-    __slots__ = ("_admitted_earlier", "_checks", "_earlier", "_evaluator", "_name", "_revision", "_to")
+    __slots__ = ("_admitted_earlier", "_at_emit", "_checks", "_earlier", "_evaluator", "_name", "_revision", "_to")
 
-    def __init__(
-        self, evaluator: Evaluator, name: str, to: Check | None, earlier: EarlierState | None, checks: tuple[Check, ...]
-    ) -> None:
+    def __init__(self, evaluator: Evaluator, event: _Emitted, to: Check | None, earlier: EarlierState | None) -> None:
         self._evaluator = evaluator
-        self._name = name
+        self._name = event.name
         self._to = to
         self._earlier = earlier
-        self._checks = checks
+        self._checks = tuple(dict.fromkeys(event.checks + event.as_emitted))
+        self._at_emit = event.as_emitted if to is None else (to, *event.as_emitted)
         self._revision = evaluator.mark()
         self._admitted_earlier: dict[Principal, bool] = {}
 
@@ -178,27 +196,27 @@ class _Audience:
         if self._to is not None and not evaluator.admits_event(self._to, who):
             return False
 
-        if self._to is not None and self._earlier is not None:
-            if who not in self._admitted_earlier:
-                self._admitted_earlier[who] = self._was_admitted(self._to, self._earlier, who)
-            if not self._admitted_earlier[who]:
-                return False
+        if not all(evaluator.admits_event(check, who) for check in self._checks):
+            evaluator.report_withheld(self._name, _HOLDS_HIDDEN)
+            return False
 
-        if all(evaluator.admits_event(check, who) for check in self._checks):
+        earlier = self._earlier
+        if earlier is None:
             return True
-        evaluator.report_withheld(self._name, _HOLDS_HIDDEN)
-        return False
+        if who not in self._admitted_earlier:
+            self._admitted_earlier[who] = all(self._was_admitted(check, earlier, who) for check in self._at_emit)
+        return self._admitted_earlier[who]
 
-    def _was_admitted(self, to: Check, earlier: EarlierState, who: Principal) -> bool:
-        """Whether `to`, which admits a viewer in the current state, is known to have done so at the `emit`."""
+    def _was_admitted(self, check: Check, earlier: EarlierState, who: Principal) -> bool:
+        """Whether a check, which admits a viewer in the current state, is known to have done so at the `emit`."""
         evaluator = self._evaluator
-        if not evaluator.may_differ(to.policy, earlier.fields):
+        if not evaluator.may_differ(check.policy, earlier.fields):
             return True
         written = evaluator.written_since(self._revision)
         if not written.isdisjoint(earlier.fields):
             return False
 
-        admitted, reads = evaluator.passed_earlier(to, who, earlier)
+        admitted, reads = evaluator.passed_earlier(check, who, earlier)
         if not written.isdisjoint(reads):
             return False
         if not admitted:

@@ -5,7 +5,6 @@ sliced_dump.py       SlicedDump: encodes a large state in slices, between comman
 fields.py            FieldOptions: the options of a field declaration other than its type
 load_registry.py     records the markers and Record classes that a bundle creates while it loads
 types.py             StateType: converts between the three forms of a value (Python, plain, JSON)
-nested_types.py      finds the types that are nested in a type
 schema_definitions.py  the `$defs` of a JSON Schema, which share tuples that repeat too often
 values/              the types of values: scalars, records, containers, Text, Tally and Blob
 node.py              Node: the base class of mutable values, with their parent and the lifetime of their handles

@@ -26,7 +26,6 @@ from cluster.documents import canonical_json
 from cluster.documents.meter import charge, paced
 from cluster.documents.state import FieldSpec, Journal, Record, StateRoot, StateType
 from cluster.documents.state.journal import Write
-from cluster.documents.state.nested_types import types_within
 from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.state.values.blob import (
     Blob,
@@ -45,6 +44,7 @@ from cluster.documents.state.values.dicts import DictType, Keyed
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.index import Indexes
 from cluster.documents.state.values.lists import List, ListType
+from cluster.documents.state.values.nested_types import types_within
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType

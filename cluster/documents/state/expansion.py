@@ -20,9 +20,9 @@ from cluster.documents.meter import ALLOWANCE_PER_STEP, METER, paced
 from cluster.documents.runtime import Settings
 from cluster.documents.state.blob_store import sent_form
 from cluster.documents.state.json_coercion import coerce_json, item_type
-from cluster.documents.state.nested_types import inner_types
 from cluster.documents.state.types import MembersType, StateType
 from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.nested_types import inner_types
 from cluster.documents.state.values.scalars import EnumType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType

@@ -36,6 +36,7 @@ DEPTH_MAX = 32
 """The maximum nesting depth of values. The limit also stops the recursion into cyclic values."""
 
 N = TypeVar("N", bound="Node")
+T = TypeVar("T")
 
 
 class Node:
@@ -200,6 +201,13 @@ def check_stored() -> None:
 def clone(value: Any, depth: int = 0) -> Any:
     """Return a detached copy of a state value."""
     return value._clone(depth) if isinstance(value, Node) else value
+
+
+def copied_from(original: object, copy: T) -> T:
+    """Return a copy, which the policies of its original guard too (see guards/origins.py)."""
+    if METER.origins is not None:
+        METER.origins.note(copy, original)
+    return copy
 
 
 def snapshot(value: Any) -> Any:

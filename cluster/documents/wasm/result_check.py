@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator
 from cluster.documents.api.policies import Mistake
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.state import StateType
-from cluster.documents.state.nested_types import inner_types, types_within
+from cluster.documents.state.values.nested_types import inner_types, types_within
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.table import TableType
 

@@ -9,17 +9,18 @@ Invariant: recognition costs no steps and changes no value. Its work is proporti
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Any, NamedTuple
 
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Document
+from cluster.documents.guards.earlier_state import version_of
 from cluster.documents.guards.origins import Origins
 from cluster.documents.meter import uncounted
 from cluster.documents.state import Record, StateType, Table
-from cluster.documents.state.node import Node
+from cluster.documents.state.node import Node, snapshot
 from cluster.documents.state.operator_patch import END
 from cluster.documents.state.patches.patch import steps_of
 from cluster.documents.state.values.table import RowIdType, TableType
@@ -32,6 +33,19 @@ class Tracked(NamedTuple):
     is_guarded: bool
 
 
+class _Match(NamedTuple):
+    """A row that a record may stand for, and the visibility of its table."""
+
+    row: Record
+    is_equal: bool
+    is_guarded: bool
+    is_private: bool
+
+    def rank(self) -> tuple[bool, bool, bool, bool]:
+        """Return the key by which the best match is the greatest."""
+        return self.is_equal, self.row._parent is not None, not self.is_guarded, not self.is_private
+
+
 def tracked_tables(fields: Mapping[str, StateType], guarded: Collection[str]) -> dict[str, Tracked]:
     """Return the tables whose rows a call must track, by name. guarded: the fields that have a policy."""
     tables = {name: kind for name, kind in fields.items() if isinstance(kind, TableType)}
@@ -42,18 +56,26 @@ def tracked_tables(fields: Mapping[str, StateType], guarded: Collection[str]) ->
 class StoredRows:
     """The rows of tracked tables that one call received or wrote."""
 
-    __slots__ = ("_indexes", "_origins", "_rows", "_tables")
+    __slots__ = ("_indexes", "_origins", "_received", "_rows", "_tables")
 
     def __init__(self, tables: Mapping[str, Tracked], origins: Origins) -> None:
         self._tables = tables
         self._origins = origins
         self._rows: dict[str, list[Record]] = {}
-        self._indexes: dict[str, dict[Hashable, Record]] = {}
+        self._received: dict[str, list[tuple[Record, Any]]] = {}
+        """The guarded rows that the call received, each with a snapshot from before its patch."""
+        self._indexes: dict[str, dict[Hashable, list[Record]]] = {}
 
     def add(self, field: str, value: Any) -> None:
         """Add the value of a field, or one row of it."""
         if field in self._tables:
             self._rows.setdefault(field, []).extend(value._items.values() if isinstance(value, Table) else [value])
+
+    def keep_received(self) -> None:
+        """Remember the received rows before a patch changes them, because the response may hold them as they were."""
+        for field, rows in self._rows.items():
+            if self._tables[field].is_guarded:
+                self._received[field] = [(row, snapshot(row)) for row in rows]
 
     def add_written(self, document: Document, patch: list[dict[str, Any]]) -> None:
         """Add the rows that an applied patch has stored."""
@@ -108,30 +130,47 @@ class StoredRows:
 
     def _is_noted(self, value: Node) -> bool:
         """Note the origin of a value, and return whether it stands for a row."""
-        matches = []
-        for field in self._rows:
-            kind, is_guarded = self._tables[field]
-            if type(value) is not kind.row.record:
-                continue
-            row = self._index(field).get(_identity(kind, value))
-            if row is None:
-                continue
+        matches = [match for field in self._rows for match in self._matches(field, value)]
+        if not matches:
+            return False
+
+        # A row that was moved is judged by its new place, and one that also has a place without a policy by that one.
+        best = max(matches, key=_Match.rank)
+        if best.is_private:  # such a place shows the row to nobody
+            sources = [match for match in matches if match.is_guarded and (match.is_equal or match.row._parent is None)]
+            best = max(sources, key=_Match.rank, default=best)
+        self._origins.note(value, best.row)
+        return True
+
+    def _matches(self, field: str, value: Node) -> Iterator[_Match]:
+        kind, is_guarded = self._tables[field]
+        if type(value) is not kind.row.record:
+            return
+        for row in self._index(field).get(_identity(kind, value), ()):
             is_equal = kind.key_field is None or kind.row.same(row, value)
             if is_equal or is_guarded:
-                # A row that was moved is judged by its new place, and one that also has a place without a policy by that one.
-                matches.append(((is_equal, row._parent is not None, not is_guarded), row))
+                yield _Match(row, is_equal, is_guarded, field in self._origins.private)
 
-        if matches:
-            _, row = max(matches, key=lambda match: match[0])
-            self._origins.note(value, row)
-        return bool(matches)
-
-    def _index(self, field: str) -> dict[Hashable, Record]:
-        """Return a table's rows by identity. It is built once, so all rows must have been added."""
+    def _index(self, field: str) -> dict[Hashable, list[Record]]:
+        """Return the versions of a table's rows by identity. It is built once, so all rows must have been added."""
         if field not in self._indexes:
             kind = self._tables[field].type
-            self._indexes[field] = {_identity(kind, row): row for row in self._rows[field]}
+            index: dict[Hashable, list[Record]] = {}
+            for row in {id(row): row for row in [*self._changed_versions(field), *self._rows[field]]}.values():
+                versions = index.setdefault(_identity(kind, row), [])
+                if kind.key_field is None:  # they are all equal
+                    versions.clear()
+                versions.append(row)
+            self._indexes[field] = index
         return self._indexes[field]
+
+    def _changed_versions(self, field: str) -> Iterator[Record]:
+        """Yield the received rows that the patch has changed, as they were before it."""
+        for row, before in self._received.get(field, ()):
+            if snapshot(row) != before:
+                version = version_of(row, before)
+                self._origins.note_version(version, row)
+                yield version
 
 
 def _identity(kind: TableType, row: Node) -> Hashable:

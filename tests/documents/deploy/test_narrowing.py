@@ -9,7 +9,7 @@ from cluster.documents.deploy.narrowing.places import narrowed_places
 from tests.documents.conftest import deployed
 
 SOURCE = """
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from moot import Aggregate, Blob, Command, Document, Event, Maybe, Principal, Record, Refused, Request, Response, Table
@@ -43,9 +43,23 @@ class Taken(Refused):  # REFUSAL
     line: Line
 
 def ordered(lines: list[str], key: Callable[[str], int] | None = None) -> list[str]:
-    if key:  # OPTIONAL_FUNCTION
+    if key:  # TRUTH_TEST
         return sorted(lines, key=key)
     return lines if key is None else []
+
+def later(lines: list[str]) -> Iterator[str] | None:
+    return iter(lines) if lines else None
+
+def count(lines: list[str], rest: Iterator[str] | None) -> int:
+    short = (line for line in lines) if lines else None
+    kept = list(lines) if lines else None
+    if short:  # TRUTH_TEST
+        return 1
+    if rest:  # TRUTH_TEST
+        return 2
+    if later(lines):  # TRUTH_TEST
+        return 3
+    return 4 if kept else 5
 
 class Club(Document, space="clubs"):
     gate = anyone
@@ -120,6 +134,11 @@ class Room(Document):
         self.pass_turn()
         ctx.emit(Rang(2), to=self.on_turn)
         self.count += 1
+
+    async def wait(self, ctx: Command, is_long: bool) -> None:
+        timer = ctx.sleep(DAY) if is_long else None
+        if timer:  # TRUTH_TEST
+            await timer
 
     def pass_turn(self) -> None:
         self.turn = None

@@ -26,6 +26,7 @@ class Board(Document, space="boards"):
         "return not (who.agent == 'eve' or who in self.bans.get(()))",
         "return who.agent == 'ann' and who not in (self.bans.value or [])",
         "return not self.bans",
+        "return not any(each == who for each in self.bans.get([]))",
         "if who in self.bans.get([]):\n            return False\n        return True",
         "if not self.bans.get(None):\n            return True\n        return False",
     ],
@@ -48,3 +49,48 @@ def test_a_gate_that_an_empty_link_opens_is_rejected_but_still_loads(body):
 )
 def test_a_gate_that_denies_without_a_value_or_says_what_it_means_is_accepted(body):
     assert deployed(SOURCE.format(body), "document:Board")
+
+
+CREATED = (
+    SOURCE.replace('space="boards"', 'space="boards", on_missing="create"')
+    + """
+    def is_listed(self, who: Principal) -> bool:
+        return who in self.bans.get([])
+    def is_unlisted(self, who: Principal) -> bool:
+        return not self.is_listed(who)
+def is_unlisted(board: Board, who: Principal) -> bool:
+    return who not in board.bans.get([])
+"""
+)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return who.agent == 'ann' or who in self.bans.get([])",
+        "return who.agent == 'ann' or self.is_listed(who)",
+        "return any(each == who for each in self.bans.get([]))",
+        "listed = self.bans.get([])\n        return who in listed",
+        "if not self.is_listed(who):\n            return False\n        return True",
+        "return self.bans.present and not self.is_listed(who)",
+    ],
+)
+def test_a_gate_that_fails_closed_may_read_a_link_while_a_first_use_creates_the_document(body):
+    assert deployed(CREATED.format(body), "document:Board")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return not self.is_listed(who)",
+        "return self.is_unlisted(who)",
+        "return is_unlisted(self, who)",
+        "return who in self.bans.get([who])",
+        "listed = self.bans.get([])\n        return who in listed or not listed",
+        "return who in self.bans.get([]) or len(self.bans.get([])) < 3",
+    ],
+)
+def test_a_gate_that_may_admit_a_first_use_because_its_link_is_empty_is_rejected(body):
+    with pytest.raises(InvalidBundle, match="empty-link: the gate may admit because bans is empty"):
+        deployed(CREATED.format(body), "document:Board")
+    assert deployed(CREATED.replace(', on_missing="create"', "").format(body), "document:Board")

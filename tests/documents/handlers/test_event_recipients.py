@@ -112,6 +112,37 @@ def test_a_later_command_adds_no_recipient_and_keeps_those_that_are_known():
     assert made.instance.read_failures() == []
 
 
+CROWD = """
+    @on.message
+    def fill(self, ctx: Command) -> None:
+        self.scores.update({str(number): 0 for number in range(4000)})
+        del self.scores["0"]
+
+    @on.message
+    def ring(self, ctx: Command, events: int, removed: str = "") -> None:
+        for _ in range(events):
+            ctx.emit(Drew(7), to=self.on_turn)
+        self.scores["alice"] += 1
+        self.scores.pop(removed, 0)
+"""
+
+
+def test_the_events_of_a_command_share_the_earlier_state_and_their_reads_pay_for_it():
+    made = Stage(GAME + CROWD)
+    made.create()
+    made.answer("fill")
+
+    def steps(**arguments):
+        answers = [event.audience.ask(ALICE) for event in made.run("ring", **arguments).emitted]
+        assert all(admitted for admitted, _ in answers)
+        return sum(steps for _, steps in answers)
+
+    copy = steps(events=1)
+    assert 400 < copy < 1000
+    assert steps(events=8) < 2 * copy
+    assert 4000 < steps(events=8, removed="1") < 8000
+
+
 def test_the_policy_sees_exactly_the_state_at_the_emit():
     made = Stage(SHUFFLED)
     made.create()

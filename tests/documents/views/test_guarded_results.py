@@ -6,6 +6,7 @@ import random
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.guards.result_types import Guards
 from cluster.documents.http.requests import Request, payload_of
 from cluster.documents.runtime import ANSWER_CHANNEL, HTTP_CHANNEL, Code, Invocation
 from cluster.documents.state import apply_patch
@@ -51,6 +52,10 @@ class Page(Record):
 
 class Tagged(Record):
     labels: list[str]
+
+class Kept(Record):
+    body: Text
+    words: OrderedSet[str]
 
 class Said(Event):
     line: Line
@@ -144,6 +149,17 @@ READS = [
     ("dict[str, Note]", "self.by_name", {}),
     ("OrderedSet[str]", "self.words", []),
     ("Text", "self.body", FAILS),
+    ("tuple[OrderedSet[str], int]", "self.words, 1", [[], 1]),
+    ("tuple[list[str] | None, ...]", "tuple(line.tags for line in self.lines)", [None, ["hers"]]),
+    ("tuple[int, list[str] | None]", "1, self.lines[1].tags", [1, None]),
+    ("list[str]", "copy.copy(self.lines[1].tags)", []),
+    ("list[str]", "copy.deepcopy(self.lines[1].tags.copy())", []),
+    ("dict[str, Note]", "self.by_name.copy()", {}),
+    ("OrderedSet[str]", "copy.deepcopy(self.words)", []),
+    ("OrderedSet[str]", "self.lines[1].tags.copy()", []),
+    ("Tagged", "Tagged(copy.deepcopy(self.lines[1].tags))", {"labels": []}),
+    ("Tagged", "replace(Tagged(self.lines[1].tags))", {"labels": []}),
+    ("Kept | None", "replace(Kept(self.body, self.words))", None),
     ("list[Note]", "[card for hand in self.hands for card in hand.cards]", []),
 ]
 """The type of a result, its expression, and what Eve receives. Alice may see everything but Eve's line."""
@@ -159,6 +175,11 @@ WRITES = [
     ("list[Note]", "memos = self.memos; self.memos = []; return memos"),
     ("list[Note]", "memos = self.memos[:]; del self.memos[:]; return memos"),
     ("Line | None", "return self.lines.put(Line(9, self.boss, 'secret', Note(''), []))"),
+    ("Line | None", "self.drafts.append(self.lines.pop(1)); return self.drafts[-1]"),
+    ("Line | None", "self.drafts.append(self.lines[1]); self.lines.discard(1); return self.drafts[-1]"),
+    ("Line | None", "self.drafts.append(self.lines.pop(1)); return self.drafts.pop()"),
+    ("Note | None", "self.drafts.append(self.lines.pop(1)); return self.drafts[-1].note"),
+    ("Line | None", "self.pinned = line = self.lines.pop(1); self.pinned = None; return line"),
     ("Line | None", "ctx.sender = self.boss; return self.lines[1]"),
 ]
 
@@ -251,6 +272,17 @@ def test_a_value_that_the_command_removes_or_inserts_is_guarded(members):
 def test_a_moved_value_has_the_policy_of_its_new_place():
     made = room(handler("self.pinned = self.lines.pop(1); return self.pinned", "Line"))
     assert made.answer("go", sender="eve")["text"] == "secret"
+
+
+def test_a_value_that_is_moved_under_a_policy_in_a_private_field_has_that_policy():
+    body = "hand = self.hands.put(Hand(ctx.sender, [])); hand.cards.append(self.memos.pop()); return hand.cards"
+    assert room(handler(body, "list[Note]")).answer("go", sender="eve") == [{"text": "secret"}]
+
+
+def test_a_result_fails_if_the_origins_of_its_values_are_unknown(monkeypatch):
+    made = room(handler("return list(self.lines)", "list[Line]"))
+    monkeypatch.setattr(Guards, "origins", lambda guards: None)
+    assert made.run("go", "eve").code is Code.FAILED
 
 
 def test_a_hidden_result_rolls_the_command_back():
@@ -359,6 +391,24 @@ def test_a_refusal_carries_and_quotes_no_hidden_row(refusal, arguments):
     assert "secret" not in f"{refused.value} {vars(refused.value)}"
 
 
+@pytest.mark.parametrize(
+    ("write", "readers"),
+    [
+        ("self.boss = self.boss; self.body = 'other'", ["alice"]),
+        ("self.staff.add(ctx.sender)", ["alice"]),
+        ("line.to = ctx.sender", ["alice"]),
+        ("line.to = Principal('bob', 'acme')", []),
+    ],
+)
+def test_a_refusal_needs_the_policy_both_with_and_without_the_writes_that_it_undoes(write, readers):
+    made = room(handler(f"line = self.lines[1]; {write}; raise Taken(line, [])"))
+    before = made.instance.dump()
+    outcomes = {who: made.run("go", who) for who in ("alice", "bob", "eve")}
+    assert {outcome.code for outcome in outcomes.values()} == {Code.REFUSED}
+    assert [who for who, outcome in outcomes.items() if b"secret" in outcome.answer] == readers
+    assert made.instance.dump() == before
+
+
 def asked(request, who, option="", format=FORMAT):
     """The outcome of a command that asks its sender, and the requests that the sender then holds."""
     made = room(handler(f"ctx.ask(ctx.sender, {request}, self.answered, timedelta(days=1), {option})"), format)
@@ -416,6 +466,21 @@ def test_an_event_reaches_only_viewers_that_may_see_its_stored_values(line):
     assert guarded.audience.is_current()
     made.answer("say", id=1, to="eve@acme")
     assert not guarded.audience.is_current()
+
+
+@pytest.mark.parametrize(
+    ("line", "write", "reached"),
+    [
+        ("self.lines[1]", "line.text = ''", [ALICE]),
+        ("self.lines[1]", "line.text = ''; line.to = Principal('eve', 'acme')", []),
+        ("self.lines.pop(1)", "line.to = Principal('eve', 'acme')", []),
+        ("self.lines[1]", "self.lines.clear(); self.staff.add(Principal('eve', 'acme'))", [ALICE]),
+        ("self.lines.pop(1); self.drafts.append(line)", "pass", [ALICE]),
+    ],
+)
+def test_a_write_does_not_disclose_the_stored_values_of_an_event(line, write, reached):
+    (event,) = room(handler(f"line = {line}; ctx.emit(Said(line)); {write}")).run("go").emitted
+    assert [who for who in (ALICE, EVE) if event.audience.ask(who)[0]] == reached
 
 
 DESK = """

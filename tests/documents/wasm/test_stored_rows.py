@@ -44,3 +44,25 @@ def test_the_rows_of_a_replaced_table_are_recognized():
 def test_a_row_with_a_generated_id_is_found_before_one_with_a_chosen_id():
     other = {"op": "add", "path": "/bids/0123456789abcdef", "value": {"bidder": "bob@acme"}}
     assert result(auction_with(None), BOB, {"op": "add", "path": "/bids/-", "value": BID}, other) == []
+
+
+@pytest.mark.parametrize(("visible", "shown"), [("private", []), ("public", [BID])])
+def test_a_moved_row_keeps_its_policy_unless_its_new_table_shows_it(visible, shown):
+    fields = MANIFEST["fields"] | {"old": {"type": "Table[Bid]", "key": "bidder", "visible": visible}}
+    auction = Auction(fields=fields, messages={"play": {**ANSWER, "result": "list[Bid]", "reads": ["bids"]}})
+    result(auction, ANN, {"op": "add", "path": "/bids/ann@acme", "value": BID})
+    move = [{"op": "remove", "path": "/bids/ann@acme"}, {"op": "add", "path": "/old/ann@acme", "value": BID}]
+    assert result(auction, BOB, *move) == shown
+
+
+@pytest.mark.parametrize(("key", "name"), [("bidder", "ann@acme"), (None, "0123456789abcdef")])
+@pytest.mark.parametrize(("part", "value"), [("/cents", 0), ("", BID | {"cents": 0})], ids=["changed", "replaced"])
+@pytest.mark.parametrize(("who", "shown"), [(ANN, [BID]), (BOB, [])])
+def test_a_row_as_it_was_received_is_not_disclosed_by_its_next_version(key, name, part, value, who, shown):
+    auction = Auction(
+        fields=MANIFEST["fields"] | {"bids": {"type": "Table[Bid]", "key": key, "visible": "may_see"}},
+        policies=MANIFEST["policies"] | {"may_see": "row.cents == 0 or who == row.bidder"},
+        messages={"play": {**ANSWER, "result": "list[Bid]", "reads": ["bids"]}},
+    )
+    assert result(auction, ANN, {"op": "add", "path": f"/bids/{name}", "value": BID}) == [BID]
+    assert result(auction, who, {"op": "replace", "path": f"/bids/{name}{part}", "value": value}) == shown

@@ -9,9 +9,9 @@ from cluster.documents.declaration.channels import Channel, View
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.state import StateType
-from cluster.documents.state.nested_types import inner_types, types_within
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.input_hooks import has_own_constructor
+from cluster.documents.state.values.nested_types import inner_types, types_within
 from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.tuples import FixedTupleType
 

@@ -28,13 +28,32 @@ from cluster.documents.deploy.ineffective.inference import (
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.flow_calls import Wait
-from cluster.documents.source import own_body, walk
+from cluster.documents.source import children, flatten, own_body, walk
 from cluster.ids import Principal
 
 DECIDING: Final = frozenset({"policy", "gate", "listing", "feed", "delete"})
 """The decorators of functions whose result is a permission."""
 _EQUALITIES: Final = (ast.Eq, ast.NotEq, ast.Is, ast.IsNot)
 _SHOWN_MAX: Final = 60
+_EFFECTS: Final = (
+    ast.Assert,
+    ast.AugAssign,
+    ast.Await,
+    ast.Delete,
+    ast.Nonlocal,
+    ast.Raise,
+    ast.With,
+    ast.Yield,
+    ast.YieldFrom,
+)
+"""The syntax with which a function does more than compute its result, apart from calls and assignments."""
+_PURE_FUNCTIONS: Final = frozenset(
+    ("abs", "all", "any", "bool", "int", "isinstance", "len", "list", "max", "min", "set", "sorted", "str", "sum", "super")
+)
+_PURE_METHODS: Final = frozenset(
+    ("casefold", "count", "endswith", "find", "get", "items", "keys", "lower", "startswith", "strip", "values", "where")
+)
+"""The methods of strings, containers and `Maybe` that change nothing."""
 
 
 class _Flaw(NamedTuple):
@@ -67,7 +86,7 @@ def scopes_of(program: DocumentProgram, definitions: Definitions) -> Iterator[tu
 
 def tested_in(node: ast.AST) -> list[ast.expr]:
     """Return the expressions whose truth a node may test."""
-    return [each for condition in _conditions_of(node) for each in _alternatives(condition)]
+    return [each for condition in _conditions_of(node) for each in alternatives(condition)]
 
 
 def _roots(module: ModuleType, tree: ast.Module) -> Iterator[tuple[type | None, ast.AST]]:
@@ -93,15 +112,19 @@ class _Checker:
 
     def findings_in(self, root: ast.AST) -> Iterator[Finding]:
         """Yield the findings about the scope's root and everything below it."""
-        for node in walk(root):
-            for tested, flaw in self._constant_tests(node):
+        nodes = walk(root)
+        tests = {each for node in nodes for each in (*tested_in(node), *self._verdicts_of(node))}
+        selected = {each for node in nodes for each in _selected_by(node)} - tests
+        for node in nodes:
+            for tested, flaw in self._constant_tests(node, selected):
                 yield Finding(self._path, tested.lineno, "constant-test", *_texts(flaw, tested))
             for value, flaw in self._discarded_checks(node):
                 yield Finding(self._path, value.lineno, "discarded-check", *_texts(flaw, value))
 
     # Tests
 
-    def _constant_tests(self, node: ast.AST) -> Iterator[tuple[ast.expr, _Flaw]]:
+    def _constant_tests(self, node: ast.AST, selected: set[ast.expr]) -> Iterator[tuple[ast.expr, _Flaw]]:
+        """Yield the constant tests directly below a node. selected: the operands that are used as values."""
         for tested in tested_in(node):
             if flaw := _literal_truth(tested) or _truth_of(self._scope.infer(tested)):
                 yield tested, flaw
@@ -109,17 +132,35 @@ class _Checker:
         match node:
             case ast.BoolOp(operator, operands):
                 for before, operand in pairwise(operands):
-                    if _is_comparison(before, operator) and _is_bare_alternative(self._scope.infer(operand)):
+                    is_bare = _is_comparison(before, operator) and _is_bare_alternative(self._scope.infer(operand))
+                    if is_bare and operand not in selected and not self._is_switch(operand, before, node):
                         yield operand, _UNCOMPARED
             case ast.Compare(left, [operator], [right]) if isinstance(operator, _EQUALITIES):
                 for one, other in ((left, right), (right, left)):
                     if flaw := _inequality(self._scope.infer(one), self._scope.infer(other)):
                         yield one, flaw
-            case ast.FunctionDef() | ast.AsyncFunctionDef() if self._is_predicate(node):
-                for result in (each for value in _results_of(node) for each in _alternatives(value)):
-                    inferred = self._scope.infer(result)
-                    if inferred != NONE and (flaw := _truth_of(inferred)):
-                        yield result, flaw
+
+        for result in self._verdicts_of(node):
+            inferred = self._scope.infer(result)
+            if inferred != NONE and (flaw := _truth_of(inferred)):
+                yield result, flaw
+
+    def _is_switch(self, operand: ast.expr, comparison: ast.expr, chain: ast.BoolOp) -> bool:
+        """Whether a named constant enables a condition, as in `x != a and LIMIT and n > LIMIT`, instead of following `a`."""
+        constant = self._scope.infer(operand)
+        if isinstance(chain.op, ast.Or) or isinstance(operand, ast.Constant) or not isinstance(constant, Exactly):
+            return False
+        later = chain.values[chain.values.index(operand) + 1 :]
+        if any(flatten(node) == flatten(operand) for each in later for node in walk(each)):
+            return True
+        compared = [self._scope.infer(each) for each in children(comparison) if isinstance(each, ast.expr)]
+        return type(constant.value) in (int, float) and any(map(_is_no_number, compared))
+
+    def _verdicts_of(self, node: ast.AST) -> list[ast.expr]:
+        """Return the expressions that may become the result of a predicate, if the node defines one."""
+        if not isinstance(node, Definition) or not self._is_predicate(node):
+            return []
+        return [each for value in _results_of(node) for each in alternatives(value)]
 
     def _is_predicate(self, definition: Definition) -> bool:
         decorators = {ast.unparse(each).partition("(")[0].partition(".")[2] for each in definition.decorator_list}
@@ -161,21 +202,52 @@ class _Checker:
 
     def _decides(self, callee: Inferred) -> bool:
         """Whether a function is called only for the truth of its result."""
-        if not isinstance(callee, Exactly) or not is_function(callee):
+        if not isinstance(callee, Exactly):
             return False
-        if any(mark.kind in DECIDING - {"delete"} for mark in marks_of(callee.value)):
+        if _is_policy(callee):
             return True
         return self._definitions.result_of(callee.value) == Instance(bool) and self._only_computes(callee)
 
-    def _only_computes(self, callee: Inferred) -> bool:
-        """Whether a function evidently has no side effect: it only returns an expression, in which it calls no method."""
-        found = self._definitions.of(callee.value) if isinstance(callee, Exactly) else None
-        if found is None:
-            return False
+    def _only_computes(self, function: Inferred) -> bool:
+        """Whether an author's function, and each one that it calls, evidently neither raises nor changes anything."""
+        pending = [function]
+        for each in pending:  # the list grows during iteration
+            callees = self._callees_of(each)
+            if callees is None:
+                return False
+            pending += [callee for callee in callees if callee not in pending]
+        return True
+
+    def _callees_of(self, function: Inferred) -> list[Inferred] | None:
+        """Return the author's functions that one calls, except policies, or None if it may have an effect of its own."""
+        if not isinstance(function, Exactly) or (found := self._definitions.of(function.value)) is None:
+            return None
         module, definition = found
-        statements = [each for each in definition.body if not _is_docstring(each)]
-        callees = [node.func for each in statements for node in walk(each) if isinstance(node, ast.Call)]
-        return all(isinstance(each, ast.Return) for each in statements) and all(_is_pure(each, module) for each in callees)
+        nodes = [node for statement in definition.body for node in walk(statement)]
+        if any(map(_is_effect, nodes)):
+            return None
+
+        owner = vars(module).get(getattr(function.value, "__qualname__", "").partition(".")[0])
+        scope = Scope(self._definitions, module, owner if isinstance(owner, type) else None, definition)
+        callees = []
+        for call in (node for node in nodes if isinstance(node, ast.Call)):
+            callee = scope.infer(call.func)
+            if _is_policy(callee) or self._is_pure(call.func, module):
+                continue
+            if not is_function(callee):
+                return None
+            callees.append(callee)
+        return callees
+
+    def _is_pure(self, callee: ast.expr, module: ModuleType) -> bool:
+        """Whether a call is one of a built-in function or method that only inspects its arguments, or makes an error."""
+        match callee:
+            case ast.Name(name) if name in _PURE_FUNCTIONS:
+                return name not in vars(module)
+            case ast.Attribute(attr=name) if name in _PURE_METHODS:
+                return not self._definitions.has_function(name)
+        made = annotated(callee, module)
+        return isinstance(made, Instance) and issubclass(made.cls, Exception)
 
 
 def _conditions_of(node: ast.AST) -> list[ast.expr]:
@@ -198,7 +270,7 @@ def _conditions_of(node: ast.AST) -> list[ast.expr]:
     return []
 
 
-def _alternatives(condition: ast.expr) -> list[ast.expr]:
+def alternatives(condition: ast.expr) -> list[ast.expr]:
     """Return the expressions that may become the value of a condition."""
     found = [condition]
     for each in found:  # the list grows during iteration
@@ -207,6 +279,14 @@ def _alternatives(condition: ast.expr) -> list[ast.expr]:
         elif isinstance(each, ast.IfExp):
             found += (each.body, each.orelse)
     return [each for each in found if not isinstance(each, ast.BoolOp | ast.IfExp)]
+
+
+def _selected_by(node: ast.AST) -> list[ast.expr]:
+    """Return each `value` of `condition and value or other`."""
+    match node:
+        case ast.BoolOp(ast.Or(), [*choices, _]):
+            return [each.values[-1] for each in choices if isinstance(each, ast.BoolOp) and isinstance(each.op, ast.And)]
+    return []
 
 
 def _outcomes(statement: ast.expr) -> list[ast.expr]:
@@ -286,16 +366,26 @@ def _inequality(one: Inferred, other: Inferred) -> _Flaw | None:
     return None
 
 
-def _is_docstring(statement: ast.stmt) -> bool:
-    return isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
+def _is_no_number(value: Inferred) -> bool:
+    match value:
+        case Exactly(constant):
+            return isinstance(constant, str | Principal)
+        case Instance(cls):
+            return cls in (str, Principal)
+    return False
 
 
-def _is_pure(callee: ast.expr, module: ModuleType) -> bool:
-    """Whether a call is one of a built-in function that only inspects its arguments, or makes an error."""
-    if isinstance(callee, ast.Name) and callee.id in ("all", "any", "bool", "len", "str"):
-        return True
-    made = annotated(callee, module)
-    return isinstance(made, Instance) and issubclass(made.cls, Exception)
+def _is_policy(function: Inferred) -> bool:
+    """Whether a value is a read-only function whose result is a permission."""
+    if not isinstance(function, Exactly) or not is_function(function):
+        return False
+    return any(mark.kind in DECIDING - {"delete"} for mark in marks_of(function.value))
+
+
+def _is_effect(node: ast.AST) -> bool:
+    if isinstance(node, ast.Attribute | ast.Subscript):
+        return isinstance(node.ctx, ast.Store)
+    return isinstance(node, _EFFECTS)
 
 
 def _texts(flaw: _Flaw, node: ast.expr) -> tuple[str, str]:

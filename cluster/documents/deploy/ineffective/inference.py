@@ -87,6 +87,10 @@ class Definitions:
                     return module, definition
         return None
 
+    def has_function(self, name: str) -> bool:
+        """Whether the bundle defines a function or method with this name."""
+        return any(isinstance(part, Definition) and part.name == name for _, part in self._parts.values())
+
     def result_of(self, function: object) -> Inferred:
         """Return what a call of a function yields."""
         if (found := self.of(function)) is None:

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import ast
 import inspect
-from collections.abc import Iterator
+import re
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Final
 
 from cluster.documents.declaration.compatibility import names_in
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.deploy.ineffective.expressions import scopes_of, tested_in
-from cluster.documents.deploy.ineffective.inference import Definitions, Exactly, Inferred, Instance, Scope
+from cluster.documents.deploy.ineffective.expressions import alternatives, scopes_of, tested_in
+from cluster.documents.deploy.ineffective.inference import Definitions, Exactly, Inferred, Instance, Scope, is_function
 from cluster.documents.deploy.narrowing.kinds import Change, Place
 from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.handlers.context import Command
 from cluster.documents.source import walk
 from cluster.documents.state import Record, Table
 from cluster.documents.state.record_redaction import redactor_of
 from cluster.documents.state.values.record import record_type_of
+
+_WITHOUT_TRUTH: Final[tuple[Any, ...]] = (Awaitable, Callable, Iterator)
+_NAMED_WITHOUT_TRUTH: Final = re.compile(r"\b(Awaitable|Callable|Coroutine|Generator|Iterator)\b")
+_WAITS: Final = frozenset({"all", "ask", "first", "send", "sleep", "until"})
+"""The methods of `ctx` whose result a flow awaits."""
 
 
 def places_in_source(program: DocumentProgram) -> Iterator[Place]:
@@ -25,7 +33,7 @@ def places_in_source(program: DocumentProgram) -> Iterator[Place]:
         found = [(call, Change.ASK) for call in _calls_of("ask", root) if _may_withhold(call, scope, hiding)]
         found += [(call, Change.EARLY_EVENT) for call in _calls_of("emit", root) if _is_early(call, root, program.declaration)]
         yield from (Place(path, call.lineno, ast.unparse(call.func), change) for call, change in found)
-        yield from (Place(path, name.lineno, name.id, Change.OPTIONAL_FUNCTION) for name in _tested_functions(root))
+        yield from (Place(path, each.lineno, ast.unparse(each), Change.TRUTH_TEST) for each in _failing_tests(root, scope))
 
 
 def _hides(declaration: Declaration, record: type[Record]) -> bool:
@@ -81,18 +89,38 @@ def _fields_through(names: set[str], declaration: Declaration) -> set[str]:
     return (names | names_in(filter(inspect.isfunction, members), declaration.cls)) & declaration.fields.keys()
 
 
-def _tested_functions(root: ast.AST) -> Iterator[ast.Name]:
-    """Yield the truth tests of variables that are also called, or annotated as callable."""
-    functions = set()
+def _failing_tests(root: ast.AST, scope: Scope) -> Iterator[ast.expr]:
+    """Yield the tested expressions that may be a function, an iterator, or something that a flow awaits."""
+    is_flow = isinstance(root, ast.AsyncFunctionDef)
+
+    def lacks_truth(value: ast.expr) -> bool:
+        match value:
+            case ast.Call(ast.Attribute(owner, method)) if scope.infer(owner) == Instance(Command):
+                return is_flow and method in _WAITS
+        inferred = scope.infer(value)
+        if isinstance(inferred, Instance) and issubclass(inferred.cls, _WITHOUT_TRUTH):
+            return not any(hasattr(inferred.cls, name) for name in ("__bool__", "__len__"))
+        return is_function(inferred)
+
+    variables = set()
     for node in walk(root):
         match node:
-            case ast.Call(ast.Name(name)):
-                functions.add(name)
-            case ast.arg(name, ast.expr() as annotation) if "Callable" in ast.unparse(annotation):
-                functions.add(name)
+            case ast.Call(ast.Name("next"), [ast.Name(name), *_]) | ast.Call(ast.Name(name)) | ast.Await(ast.Name(name)):
+                variables.add(name)
+            case ast.arg(name, ast.expr() as hint) | ast.AnnAssign(ast.Name(name), hint) if _NAMED_WITHOUT_TRUTH.search(
+                ast.unparse(hint)
+            ):
+                variables.add(name)
+            case (
+                ast.Assign([ast.Name(name)], value)
+                | ast.AnnAssign(ast.Name(name), value=ast.expr() as value)
+                | ast.NamedExpr(ast.Name(name), value)
+            ):
+                if any(map(lacks_truth, alternatives(value))):
+                    variables.add(name)
 
     for node in walk(root):
         for tested in tested_in(node):
-            variable = tested.target if isinstance(tested, ast.NamedExpr) else tested
-            if isinstance(variable, ast.Name) and variable.id in functions:
-                yield variable
+            value = tested.target if isinstance(tested, ast.NamedExpr) else tested
+            if lacks_truth(value) or (isinstance(value, ast.Name) and value.id in variables):
+                yield value

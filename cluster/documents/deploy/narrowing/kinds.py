@@ -32,7 +32,7 @@ class Change(Enum):
     REPEATED_NAME = ("answers 400 if it reads a repeated name of a query or form as one value; read it as a list", False)
     UPLOAD = ("serves a stored file that could run as a page as a download; to trust it, set content-disposition", False)
     WEBHOOK = ("accepts deliveries only if its table in `webhook_secrets` has `documents`", False)
-    OPTIONAL_FUNCTION = ("fails if it is a function when its truth is tested; write `is not None`", True)
+    TRUTH_TEST = ("fails if it is a function, iterator or awaitable when its truth is tested; write `is not None`", True)
 
     def __init__(self, text: str, needs_author: bool) -> None:
         self.text = text

@@ -14,7 +14,7 @@ from cluster.documents.api.document import marks_of
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.ineffective.expressions import DECIDING
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.source import parameters_of, walk
+from cluster.documents.source import own_body, parameters_of, walk
 
 _FALSE_DEFAULTS: Final = frozenset(("False", "None", "[]", "()", "{}", "list()", "set()", "frozenset()", "dict()"))
 
@@ -27,9 +27,9 @@ def negated_links(program: DocumentProgram) -> Iterator[Finding]:
         document = parameters_of(function)[0].arg
         links = {f"{document}.{link.name}" for link in program.declaration.links}
         attributes = {ast.unparse(node) for node in walk(function) if isinstance(node, ast.Attribute)}
-        for test in _denying_tests(function):
-            link = _false_if_empty(test)
-            if link in links and f"{link}.present" not in attributes:
+        for test, admits in deciding_tests(function):
+            link = false_if_empty(test)
+            if not admits and link in links and f"{link}.present" not in attributes:
                 reason = f"{function.name} admits if {link} is empty, as it is when its source is deleted or fails"
                 instead = f"to deny then, begin with `{link}.present and`; to admit, with `not {link}.present or`"
                 yield Finding(file, test.lineno, "empty-link", reason, instead)
@@ -51,34 +51,33 @@ def _deciding_functions(program: DocumentProgram) -> Iterator[tuple[str, ast.Fun
                     yield program.files[str(module.__file__)], function
 
 
-def _denying_tests(function: ast.FunctionDef) -> Iterator[ast.expr]:
-    """Yield the expressions whose truth counts against the principal."""
-    for node in walk(function):
+def deciding_tests(function: ast.FunctionDef) -> Iterator[tuple[ast.expr, bool]]:
+    """Yield the expressions that evidently decide the result, each with whether its truth counts for the principal."""
+    for node in own_body(function):
         match node:
             case ast.Return(ast.expr() as result):
-                yield from _denying_parts(result, admits=True)
+                yield from _deciding_parts(result, admits=True)
             case ast.If(test, [ast.Return(ast.Constant(bool() as result))]):
-                yield from _denying_parts(test, admits=result)
+                yield from _deciding_parts(test, admits=result)
 
 
-def _denying_parts(test: ast.expr, *, admits: bool) -> Iterator[ast.expr]:
-    """Like `_denying_tests`, for one condition. Of `x in values`, it yields `values`.
-
-    admits: whether the truth of the condition counts for the principal.
-    """
+def _deciding_parts(test: ast.expr, *, admits: bool) -> Iterator[tuple[ast.expr, bool]]:
+    """Like `deciding_tests`, for one condition. Of `x in values` and `any(... for x in values)`, it yields `values`."""
     match test:
         case ast.UnaryOp(ast.Not(), operand) | ast.Compare(_, [ast.NotIn()], [operand]):
-            yield from _denying_parts(operand, admits=not admits)
-        case ast.Compare(_, [ast.In()], [operand]):
-            yield from _denying_parts(operand, admits=admits)
+            yield from _deciding_parts(operand, admits=not admits)
+        case ast.Compare(_, [ast.In()], [operand]) | ast.Call(ast.Name("bool"), [operand]):
+            yield from _deciding_parts(operand, admits=admits)
+        case ast.Call(ast.Name("any"), [ast.GeneratorExp(_, [ast.comprehension(iter=operand)])]):
+            yield from _deciding_parts(operand, admits=admits)
         case ast.BoolOp(_, operands):
             for operand in operands:
-                yield from _denying_parts(operand, admits=admits)
-        case _ if not admits:
-            yield test
+                yield from _deciding_parts(operand, admits=admits)
+        case _:
+            yield test, admits
 
 
-def _false_if_empty(test: ast.expr) -> str:
+def false_if_empty(test: ast.expr) -> str:
     """Return the source of the value whose absence makes a test false, if that value is a `Maybe`."""
     match test:
         case ast.Call(ast.Attribute(maybe, "get"), [default]) if ast.unparse(default) in _FALSE_DEFAULTS:

@@ -22,6 +22,7 @@ from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
 from cluster.documents.sandbox.value_identity import attributes_of, is_value
 from cluster.documents.state import Blob, Dict, List, OrderedSet, Record
 from cluster.documents.state.fields import ABSENT
+from cluster.documents.state.node import copied_from
 from cluster.documents.stored_formats.rules import EXTENDED_COPIES, OBJECT_COPY_STEPS
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
@@ -129,12 +130,12 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     if isinstance(value, PlainSet):
         return value.copy()
     if isinstance(value, list | List):
-        made = []
+        made = copied_from(value, [])
         known[id(value)] = (value, made)
         for part in list_of(value):
             made.append((yield part))
     elif isinstance(value, dict | Dict):
-        made = {} if ordinary(kind) is dict else value.copy()
+        made = copied_from(value, {} if ordinary(kind) is dict else value.copy())
         known[id(value)] = (value, made)
         for key, part in list_of(value.items()):
             made[with_allowance(charge_hash, key) if METER.semantics >= OBJECT_COPY_STEPS else key] = yield part

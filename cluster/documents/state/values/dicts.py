@@ -22,6 +22,7 @@ from cluster.documents.state.node import (
     Node,
     check_depth,
     clone,
+    copied_from,
     hand_out,
     set_parent,
     set_slot,
@@ -149,7 +150,7 @@ class Keyed(Node):
         journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
         if is_only_here:  # equivalent to `release`, without a separate undo entry
             if METER.origins is not None:
-                METER.origins.note(value, value)
+                METER.origins.note_leaving(value)
             set_parent(value, None)
             journal.removed.append(value)
 
@@ -246,7 +247,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         """The entries as a plain dict."""
         self._check_live()
         self._charge(len(self._items))
-        return {key: hand_out(value, self._lifetime) for key, value in self._items.items()}
+        return copied_from(self, {key: hand_out(value, self._lifetime) for key, value in self._items.items()})
 
     def __eq__(self, other: object) -> bool:
         if isinstance(other, Dict):
@@ -398,8 +399,10 @@ class Dict(Keyed, MutableMapping[K, V]):
         check_depth(depth)
         charge_copied(2 * len(self._items))
         if self._type.value.leaf:
-            return Dict(self._type, self._items.copy())
-        return Dict(self._type, {k: None if v is None else v._clone(depth + 1) for k, v in paced(self._items.items())})
+            items = self._items.copy()
+        else:
+            items = {key: None if value is None else value._clone(depth + 1) for key, value in paced(self._items.items())}
+        return copied_from(self, Dict(self._type, items))
 
 
 def _charge_pairs(pairs: Iterable[Any]) -> Iterator[Any]:
@@ -471,7 +474,7 @@ class DictType(StateType):
             stored(value)
         else:
             stored_plain(value, made)
-        return made
+        return copied_from(value, made)
 
     def empty(self) -> Dict[Any, Any]:
         """Return an empty, detached dictionary."""

@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from cluster.documents.meter import charge, paced
-from cluster.documents.state.nested_types import inner_types, types_within
 from cluster.documents.state.node import clone, set_parent, set_slot
 from cluster.documents.state.types import StateType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.nested_types import inner_types, types_within
 from cluster.documents.state.values.record import Event, Record, RecordType
 
 

@@ -19,7 +19,17 @@ from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.locations import admit_under, log, log_all, place, release
-from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
+from cluster.documents.state.node import (
+    Node,
+    check_depth,
+    clone,
+    copied_from,
+    hand_out,
+    set_slot,
+    snapshot,
+    stored,
+    stored_plain,
+)
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.local_keys import in_utc
 from cluster.documents.stored_formats.rules import (
@@ -102,7 +112,7 @@ class List(Node, MutableSequence[T]):
 
     def copy(self) -> list[T]:
         """The elements as a plain list."""
-        return self[:]
+        return copied_from(self, self[:])
 
     def __add__(self, other: Iterable[T]) -> list[T]:
         return self[:] + _copy_operand(other) if _adds(other) else NotImplemented
@@ -427,8 +437,10 @@ class List(Node, MutableSequence[T]):
         items = self._items
         charge_copied(len(items))
         if self._type.item.leaf:
-            return List(self._type, items.copy())
-        return List(self._type, [None if item is None else item._clone(depth + 1) for item in paced(items)])
+            items = items.copy()
+        else:
+            items = [None if item is None else item._clone(depth + 1) for item in paced(items)]
+        return copied_from(self, List(self._type, items))
 
 
 def _copy_operand(other: Any) -> list[Any]:
@@ -486,7 +498,7 @@ class ListType(StateType):
             stored(value)
         elif isinstance(value, list):
             stored_plain(value, made)
-        return made
+        return copied_from(value, made)
 
     def empty(self) -> List[Any]:
         """Return an empty, detached list."""

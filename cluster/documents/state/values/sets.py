@@ -14,7 +14,7 @@ from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
 from cluster.documents.state.large_values import FLAT_TYPES, charge_key
 from cluster.documents.state.locations import log
-from cluster.documents.state.node import check_depth, stored, stored_plain
+from cluster.documents.state.node import check_depth, copied_from, stored, stored_plain
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
 from cluster.documents.state.values.dicts import Keyed
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
@@ -208,7 +208,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
         copied: OrderedSet[T] = OrderedSet()
         copied._items = self._items.copy()
         copied._type = self._type
-        return copied
+        return copied_from(self, copied)
 
 
 class OrderedSetType(StateType):
@@ -240,7 +240,7 @@ class OrderedSetType(StateType):
         made = self.make([self.item.admit(item) for item in value])
         if isinstance(value, OrderedSet):
             stored(value)
-        return made
+        return copied_from(value, made)
 
     def take(self, value: Any) -> OrderedSet[Any]:
         if isinstance(value, OrderedSet) and value._type is None:  # created by the author and not yet validated

@@ -16,7 +16,7 @@ from typing import Any
 from cluster.documents.meter import METER
 from cluster.documents.state.journal import REPLACE
 from cluster.documents.state.locations import log
-from cluster.documents.state.node import Node
+from cluster.documents.state.node import Node, copied_from
 from cluster.documents.state.types import Schema, StateType, expected, of_another_document
 from cluster.documents.state.values.scalars import INT_MAX, INT_MIN, IntType
 from cluster.documents.stored_formats.rules import STATE_OPERATORS
@@ -119,7 +119,7 @@ class Tally(Node):
         return self._value
 
     def _clone(self, depth: int = 0) -> Tally:
-        return Tally(self._value)
+        return copied_from(self, Tally(self._value))
 
 
 class TallyType(StateType):

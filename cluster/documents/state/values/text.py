@@ -25,7 +25,7 @@ from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import SPLICE, Journal
 from cluster.documents.state.locations import log
-from cluster.documents.state.node import Node
+from cluster.documents.state.node import Node, copied_from
 from cluster.documents.state.types import Schema, StateType, check_encodable, expected, of_another_document
 from cluster.documents.state.values.splices import Splice, edit_of, rebase
 from cluster.documents.stored_formats.rules import COPY_STEPS, FULL_METERING, STATE_OPERATORS
@@ -371,7 +371,7 @@ class Text(Node):
         return self._chunks.copy()
 
     def _clone(self, depth: int = 0) -> Text:
-        return Text(self._content())
+        return copied_from(self, Text(self._content()))
 
 
 def _check_offsets(at: object, delete: object) -> None:

@@ -16,6 +16,7 @@ from moot import Aggregate, Command, Document, Maybe, Principal, Record, Refused
 
 ADMIN = "admin@acme"
 DEBUG = True
+LIMIT = 10
 Done = Maybe[None]
 
 class Denied(Refused):
@@ -84,6 +85,26 @@ class Owned(Document):
 
     def take(self) -> bool:
         return self.entries.pop().check
+
+    def can_edit(self, who: Principal) -> bool:
+        return self.is_owner(who) or is_staff(who) or self.can_read(who)
+
+    def can_read(self, who: Principal) -> bool:
+        entry = self.by_name.get(who.agent.lower())
+        if entry is None:
+            return self.can_edit(who)
+        return entry.is_author(who)
+
+    def can_take(self, who: Principal) -> bool:
+        return self.can_edit(who) and self.take()
+
+    def verify(self, who: Principal) -> bool:
+        self.require_owner(who)
+        return True
+
+    def join(self, who: Principal) -> bool:
+        self.owner = who
+        return True
 
     def first(self) -> Entry | None:
         return self.entries[0]
@@ -155,6 +176,9 @@ REJECTED = {
         "if who == self.owner or ctx.sender: pass",
         "if self.stage != Stage.OPEN and Stage.CLOSED: pass",
         "if len(self.org) == 1 or 2: pass",
+        "if len(self.org) != 1 and LIMIT: pass",
+        "if who != self.owner and ADMIN and self.org: pass",
+        "if self.stage != Stage.OPEN and Stage.CLOSED or self.org: pass",
         "if self.org == ('a' or 'b'): pass",
         "if self.is_owner is False: pass",
         "if who != self.first: pass",
@@ -175,6 +199,8 @@ REJECTED = {
         "self.is_member(who)",
         "self.last.is_author(who)",
         "is_staff(who)",
+        "self.can_edit(who)",
+        "self.can_read(who)",
         "self.require_owner",
         "self.authors()",
         "who == self.owner",
@@ -190,6 +216,12 @@ REJECTED = {
 ACCEPTED = [
     "self.require_owner(who)",
     "self.take()",
+    "self.can_take(who)",
+    "self.verify(who)",
+    "self.join(who)",
+    "if len(self.org) != 1 and LIMIT and len(self.entries) >= LIMIT: pass",
+    "if who != self.owner and LIMIT: pass",
+    "x = 'item' + (len(self.org) != 1 and 's' or '')",
     "_ = self.is_owner(who)",
     "raise denial()",
     "x = self.org or 'none'",
