@@ -12,6 +12,7 @@ from cluster.shard.indexes.groups import GroupsRead, RememberedGroups
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import EMPTY, NO_ENTRY
 from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.reads.index_pages import PageRead
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch
@@ -73,7 +74,7 @@ class StoredIndex:
     def show(self, key, shown):
         """Like `put`, for a result of `Exports.shown`. None purges the document."""
         self.position += 1
-        batch, state = Batch(), SimpleNamespace(code_hash=CODE, alive=True, shown=shown, applied_through=self.position)
+        batch, state = Batch(), DocumentCheckpoint(1, self.position, 1, 1, True, "", CODE, b"", None, b"", shown=shown)
         change = self.indexer.update(batch, DocumentId("items", key), None if shown is None else state) or (NO_ENTRY,) * 2
         self.engine.write(batch)
         self.groups.touch(change)

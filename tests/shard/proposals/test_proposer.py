@@ -78,7 +78,10 @@ class Replica:
         waiting = SimpleNamespace(release_all=lambda: self.released.append("all"))
         self.read_server = SimpleNamespace(waiting=waiting, release=self.released.extend, on_applied=lambda *_: None)
         self.services = SimpleNamespace(
-            scheduler=Scheduler(clock=lambda: self.now_ms), traces=self.parts.traces, metadata=self.parts.metadata
+            scheduler=Scheduler(clock=lambda: self.now_ms),
+            traces=self.parts.traces,
+            metadata=self.parts.metadata,
+            programs=self.parts.programs,
         )
         self.window = self.services.scheduler.cost_of(("tally", CommandKind.SEND, "add"))
         factory = SimpleNamespace(new_batcher=lambda replica: self.parts.batcher)
