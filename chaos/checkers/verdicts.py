@@ -63,16 +63,16 @@ class Verdicts(Checker):
 
     @property
     def bound_ms(self) -> float:
-        """One second on the slowest clock, unless heartbeats are rare or round trips are long.
+        """One second on the slowest clock, unless heartbeats are rare or the election timeout is long.
 
         Before an upgrade is finished, nodes have no leases, and must first detect a partition.
         """
         scenario = self.world.scenario
         limits = scenario.limits
-        round_trip_ms = 2 * self._delay_ms
         if scenario.restamps:
+            round_trip_ms = 2 * self._delay_ms
             return (BOUND_MS + limits.election_timeout_ms + limits.heartbeat_ms) / _slowest_rate(scenario) + round_trip_ms
-        return max(BOUND_MS, 4 * limits.heartbeat_ms + 2 * round_trip_ms) / _slowest_rate(scenario)
+        return max(BOUND_MS, 4 * limits.heartbeat_ms + limits.election_timeout_ms / 3) / _slowest_rate(scenario)
 
     def turned(self, node: SimulatedNode) -> None:
         links = self.world.network.links

@@ -441,7 +441,8 @@ class NodeConfig:
         SHOULD_AGREE,
         Range(100, 60_000),
         "How long a follower waits without contact from the leader before the follower starts an election. Increase the "
-        "timeout if slow disks or busy machines cause spurious elections. Decrease it for faster failover.",
+        "timeout if slow disks or busy machines cause spurious elections. Decrease it for faster failover. "
+        "Above 1500 ms, it also delays revocations.",
         unit="ms",
         default=1000,
     )

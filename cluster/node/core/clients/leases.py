@@ -1,7 +1,7 @@
 """The leases of this node's links and permits, which bound the time from a revocation's acknowledgment to its effect.
 
 A subscription is *current as of* a time if its task has every change that was acknowledged before then. Its lease lapses
-`LEASE_MS` after that time, and the task is told before it serves another operation (`subscribers.LeaseNotice`).
+`lease_period_ms` later, and the task is told before it serves another operation (`subscribers.LeaseNotice`).
 
 Only evidence moves that time. With each heartbeat round, this node asks the leaders of its sources for renewals, which run no
 author code and wake no shard. A renewal counts from when it was requested, less the time since a quorum confirmed the leader,
@@ -20,9 +20,9 @@ from typing import Final
 
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.node.core.clients.watches import Watch
+from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.peers.liveness import NEVER
-from cluster.node.core.peers.round_trips import RoundTrip
 from cluster.raft.quorum import agreed_value
 from cluster.shard.messages.leases import LEASES_PROTOCOL_VERSION, LeaseReply, LeaseRequest, Renewal
 from cluster.shard.model.entries import SUBSCRIBER
@@ -30,17 +30,23 @@ from cluster.shard.reads.subscribers import LeaseNotice, caller_of, lease_notice
 from cluster.shard.replica import ShardReplica
 
 LEASE_MS: Final = 900.0
-"""The lease period. The rest of the promised second is for the turns in which tasks act on thousands of lapses."""
+"""The usual lease period. The rest of the promised second is for the turns in which tasks act on thousands of lapses."""
 HEARTBEATS_MIN: Final = 4
 """The shortest period in heartbeat intervals, in addition to two round trips.
 
 Without any fault, a renewal is as old as three intervals and two round trips by the time that the next one arrives.
 """
-DISTANCE_PERIOD_MS: Final = 5_000.0
-"""How long round trips must stay long before they extend the period, so that busy nodes do not count as distant ones."""
+ROUND_TRIPS_PER_ELECTION: Final = 6
+"""The number of round trips that the operator must fit into the election timeout (docs/regions.md)."""
 
 Key = tuple[int, int]
 """A stream number and a watch ID."""
+
+
+def lease_period_ms(config: CoreConfig) -> float:
+    """Return the lease period. It depends on no measurement, because a slow peer or a congested network could extend it."""
+    round_trip_ms = config.election_timeout_ms / ROUND_TRIPS_PER_ELECTION
+    return max(LEASE_MS, HEARTBEATS_MIN * config.heartbeat_ms + 2 * round_trip_ms)
 
 
 @dataclass(slots=True, eq=False)
@@ -96,12 +102,13 @@ class Leases:
     def __init__(
         self,
         context: CoreContext,
-        heartbeat_ms: float,
+        config: CoreConfig,
         tell: Callable[[int, LeaseNotice], None],
         deliver: Callable[[int], None],
     ) -> None:
         self._context = context
-        self._heartbeat_ms = heartbeat_ms
+        self._heartbeat_ms = config.heartbeat_ms
+        self._period_ms = lease_period_ms(config)
         self._tell = tell
         self._deliver = deliver
 
@@ -111,14 +118,9 @@ class Leases:
         """The holders that have lapsed, or may be less current than their lease."""
         self._lapsed_streams: dict[int, None] = {}
         """The streams that may have a notice of a lapse in their queue."""
-        self._distance = RoundTrip(DISTANCE_PERIOD_MS)
         self._renew_ms = -math.inf
         self.deadline_ms = math.inf
         """No lease lapses before this time."""
-
-    @property
-    def _period_ms(self) -> float:
-        return max(LEASE_MS, HEARTBEATS_MIN * self._heartbeat_ms + 2 * self._distance.ms)
 
     # -- reports from the streams --------------------------------------------------------------------------------------
 
@@ -188,7 +190,6 @@ class Leases:
             return
         context = self._context
         self._renew_ms = now_ms + self._heartbeat_ms / 2
-        self._distance.record(max(map(context.liveness.round_trip_ms, context.connected), default=0.0), now_ms)
 
         shards: dict[NodeId, list[ShardId]] = {}
         for node, shard in self._leases:

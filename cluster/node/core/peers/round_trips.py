@@ -16,14 +16,12 @@ PERIOD_MS: Final = 500.0
 class RoundTrip:
     """The estimated round trip to one peer.
 
-    period_ms: see `PERIOD_MS`.
     ms: the estimate, or 0 before the first sample.
     """
 
-    __slots__ = ("_current_ms", "_ends_ms", "_period_ms", "ms")
+    __slots__ = ("_current_ms", "_ends_ms", "ms")
 
-    def __init__(self, period_ms: float = PERIOD_MS) -> None:
-        self._period_ms = period_ms
+    def __init__(self) -> None:
         self.ms = 0.0
         self._current_ms = math.inf
         self._ends_ms = -math.inf
@@ -33,6 +31,6 @@ class RoundTrip:
         if now_ms >= self._ends_ms:
             self.ms = self._current_ms
             self._current_ms = math.inf
-            self._ends_ms = now_ms + self._period_ms
+            self._ends_ms = now_ms + PERIOD_MS
         self._current_ms = min(self._current_ms, max(0.0, sample_ms))
         self.ms = min(self.ms, self._current_ms)

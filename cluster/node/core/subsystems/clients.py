@@ -25,7 +25,7 @@ class ClientSide:
         timeout_ms = config.election_timeout_ms
         self.unquiescer = Unquiescer(context)
         self.routes = Routes(context, traces, chains, self.unquiescer.hasten, timeout_ms, context.now_ms)
-        self.streams = Streams(context, self.routes, config.heartbeat_ms)
+        self.streams = Streams(context, self.routes, config)
         self.control = ControlCalls(context.turn)
         self.document_streams = DocumentStreams(context, traces, chains, self.streams, self.close_stream)
         self.permits = Permits(self.streams, self.close_stream)

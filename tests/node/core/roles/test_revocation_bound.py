@@ -16,7 +16,7 @@ from tests.node.core.roles.help_desk import ADMIN, AGENT, CUSTOMER, ORGS, TICKET
 pytestmark = pytest.mark.slow
 BOUND_MS = 1_000
 OTHER = "bo@acme"
-PATIENT = CoreConfig(election_timeout_ms=2_500)
+PATIENT = CoreConfig(election_timeout_ms=1_500)
 """Nodes that detect a partition too late for the bound."""
 SOURCE = """
 from moot import Aggregate, Command, Document, Principal, Record, anyone, field, link, measure, on, read
@@ -86,8 +86,8 @@ class Rows(Aggregate, source=Ticket.row):
 class Desk(HelpDesk):
     """A help desk at which AGENT and OTHER watch the ticket, from its leader. That node has no replica of the organization."""
 
-    def __init__(self, guard):
-        super().__init__(SOURCE + GUARDS[guard], nodes=5, shards=3, registry=True, core=PATIENT)
+    def __init__(self, guard, core=PATIENT):
+        super().__init__(SOURCE + GUARDS[guard], nodes=5, shards=3, registry=True, core=core)
         self.guard = guard
         self.employ(OTHER)
         self.lead(TICKETS, self.ticket, "n1")
@@ -276,11 +276,28 @@ def test_no_renewal_is_requested_or_needed_until_all_nodes_can_grant_one(monkeyp
     assert len(desk.deltas(desk.watches[AGENT])) == 1
 
 
-def test_long_round_trips_extend_the_lease_instead_of_pausing_watches():
-    desk = Desk("verdict")
-    desk.world.delay_ms = lambda *link: 200
-    desk.world.run(3 * leases.DISTANCE_PERIOD_MS)
+def test_a_slow_peer_extends_no_lease():
+    desk = Desk("verdict", CoreConfig())
+    peer = next(name for name, node in desk.world.nodes.items() if 1 not in node.core.replicas and name not in ("n1", "n4"))
+    desk.world.delay_ms = lambda sender, receiver, lane: 1_000 * ({sender, receiver} == {"n1", peer})
+    desk.world.run(12_000)
+    assert desk.read(AGENT) != "UNAVAILABLE"
+    keep_the_source_busy(desk)
+    desk.world.run(BOUND_MS)
+    assert desk.read(AGENT) == "UNAVAILABLE"
+
+
+@pytest.mark.parametrize("guard", GUARDS)
+@pytest.mark.parametrize(("round_trip_ms", "election_timeout_ms"), [(160, 1_000), (400, 2_400)])
+def test_no_watch_pauses_if_the_election_timeout_has_six_round_trips(guard, round_trip_ms, election_timeout_ms):
+    desk = Desk(guard, CoreConfig(election_timeout_ms=election_timeout_ms))
+    desk.world.delay_ms = lambda *link: round_trip_ms / 2
+    desk.world.run(2 * BOUND_MS)
     received = len(desk.deltas(desk.watches[AGENT]))
-    desk.world.run(3 * BOUND_MS)
-    assert len(desk.deltas(desk.watches[AGENT])) == received
-    assert desk.replica.fanout.documents
+    notices = []
+    desk.world.nodes["n1"].core.clients.streams.leases._tell = lambda *notice: notices.append(notice)
+    desk.world.run(5 * BOUND_MS)
+    assert (len(desk.deltas(desk.watches[AGENT])), notices) == (received, [])
+    desk.say("after")
+    desk.world.run(round_trip_ms)
+    assert desk.have_seen("after") == {AGENT, OTHER}
