@@ -115,7 +115,19 @@ def link_fields(*, has_handlers: bool) -> dict[str, FieldSpec]:
 class DocumentLinks:
     """The subscriptions of one document to the exports of others, and their latest values. Implements `runtime.Links`."""
 
-    __slots__ = ("_evaluator", "_links", "_revision", "_root", "_semantics", "_wanted", "uses", "wakes")
+    __slots__ = (
+        "_clean",
+        "_clean_at",
+        "_clean_under",
+        "_evaluator",
+        "_links",
+        "_revision",
+        "_root",
+        "_semantics",
+        "_wanted",
+        "uses",
+        "wakes",
+    )
 
     def __init__(
         self, root: StateRoot, evaluator: Evaluator, links: tuple[Linked, ...], uses: LinkUses, semantics: int
@@ -129,6 +141,10 @@ class DocumentLinks:
         self._wanted: dict[str, None] = {}
         self._revision = -1
         """The state revision for which `_wanted` was computed."""
+        self._clean: dict[str, bytes] = {}
+        self._clean_under: LinkFilter | None = None
+        self._clean_at = -1
+        """The copies that a filter has left unchanged, that filter, and the state revision at which that held for all."""
         self.wakes = any(link.handler for link in links)
         """See runtime.Links."""
 
@@ -232,12 +248,25 @@ class DocumentLinks:
         return held is None or held.value != value_of(update)
 
     def corrections(self, withheld: LinkFilter) -> list[bytes]:
-        """See runtime.Links."""
+        """See runtime.Links. Every operation calls this, so each copy is decoded only once per filter."""
+        if withheld is not self._clean_under:
+            self._clean = {}
+            self._clean_under = withheld
+        elif self._clean_at == self._evaluator.revision:
+            return []
+
         updates = []
+        clean = {}
         for source in self.wanted:
             held = self._received.get(source)
-            if held is not None and (value := withheld.apply(source, held.value)) != held.value:
+            if held is None:
+                continue
+            if self._clean.get(source) == held.value or (value := withheld.apply(source, held.value)) == held.value:
+                clean[source] = held.value
+            else:
                 updates.append(Update(source, held.epoch, held.index, present=True, value=Raw(value), overdraws=True))
+        self._clean = clean
+        self._clean_at = -1 if updates else self._revision
         return [msgspec.json.encode(each) for each in updates]
 
     def unlinked_sources(self) -> list[str]:

@@ -7,14 +7,35 @@ earlier, and while the source is idle or unreachable. Only the filtered copy is 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
 
+from cluster.documents.handlers.links import withheld_copy
 from cluster.documents.runtime import LinkFilter, Program
 from cluster.errors import ApplyHalted, CodeMissing
 from cluster.shard.model.code.program_cache import ProgramCache
 
 if TYPE_CHECKING:
     from cluster.shard.model.metadata_cache import MetadataCache
+
+_UNKNOWN_MARKERS: Final = withheld_copy(["possibly any, because its code cannot be loaded"])
+
+
+@dataclass(frozen=True, slots=True)
+class _UnknownMarkers:
+    """Withholds every value with fields from the spaces whose code this node cannot run. Implements `LinkFilter`.
+
+    others: the filter for the remaining code.
+    """
+
+    spaces: frozenset[str]
+    others: LinkFilter | None
+
+    def apply(self, source: str, value: bytes) -> bytes:
+        """See LinkFilter."""
+        if source.partition(".")[0] in self.spaces and b'":' in value:
+            return _UNKNOWN_MARKERS
+        return value if self.others is None else self.others.apply(source, value)
 
 
 def link_filter(metadata: MetadataCache, programs: ProgramCache, space: str, program: Program | None) -> LinkFilter | None:
@@ -32,11 +53,15 @@ def link_filter(metadata: MetadataCache, programs: ProgramCache, space: str, pro
         return known[1]
 
     try:
-        found = program.link_filter({name: _runnable(programs, hashes) for name, hashes in codes.items()})
+        sources = {name: _runnable(programs, hashes) for name, hashes in codes.items()}
     except CodeMissing:
         if known is None:
             raise
         return known[1]  # a deployment takes effect once it is compiled
+
+    found = program.link_filter(sources)
+    if unknown := frozenset(name for name in codes if len(sources[name]) < len(codes[name])):
+        found = _UnknownMarkers(unknown, found)
     programs.link_filters.put((space, program.code_hash), (codes, found), 1)
     return found
 
@@ -49,6 +74,6 @@ def _served_codes(metadata: MetadataCache, name: str) -> list[bytes]:
 def _runnable(programs: ProgramCache, codes: list[bytes]) -> list[Program]:
     found = []
     for code_hash in codes:
-        with suppress(ApplyHalted):  # such code exports nothing
+        with suppress(ApplyHalted):
             found.append(programs.get(code_hash))
     return found

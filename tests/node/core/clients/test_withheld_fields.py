@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_source
+from cluster.documents.deploy.bundle import code_hash, from_source
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.withheld_fields import WithheldFields
 from cluster.foundation.session.operations import Consistency, Kind
+from cluster.shard.model.code import link_filters
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import failure_of
 
@@ -46,6 +48,13 @@ GUARDED = SOURCE.replace("pin: int = 0", "pin: int = field.visible(is_holder, 0)
 READS = (
     "\n    @read.view\n    def is_even(self) -> bool:\n        return all(card.pin % 2 == 0 for card in self.host.get([]))\n"
 )
+VISITS = """
+    visits: int = field.public(0)
+
+    @on.message
+    def visit(self, ctx: Command) -> None:
+        self.visits += 1
+"""
 INDEXED = """
     @read.export
     def guests(self) -> list[Card]:
@@ -123,6 +132,26 @@ def test_an_index_of_linking_documents_loses_the_field():
         deploy(world, source)
         (row,) = client.result(Kind.QUERY, "", "Rooms.rows", {}, space="rooms")["rows"]
         assert row["value"] == [{"name": "ann", "pin": pin}]
+
+
+def test_a_copy_is_decoded_once_however_often_its_document_is_used(monkeypatch):
+    world, client = started(SOURCE + VISITS)
+    deploy(world, PRIVATE)
+    assert view(client)["cards"] == [{"name": "ann", "pin": 0}]
+    monkeypatch.setattr(WithheldFields, "apply", lambda *_: pytest.fail("the copy was examined again"))
+    client.result(Kind.SEND, "r", "visit", space="rooms")
+    assert view(client)["visits"] == 1
+
+
+def test_a_link_is_withheld_while_the_code_of_its_source_cannot_be_loaded(monkeypatch):
+    world, client = started()
+    unfit = code_hash(bundle(PRIVATE, "Person"))
+    runnable = link_filters._runnable
+    monkeypatch.setattr(link_filters, "_runnable", lambda programs, codes: runnable(programs, [*set(codes) - {unfit}]))
+    deploy(world, PRIVATE)
+    assert view(client)["-errors"].keys() == {"cards"}
+    deploy(world, SOURCE + "# again")
+    assert view(client) == {"cards": [{"name": "ann", "pin": 4711}]}
 
 
 FULL = b'[{"name":"ann","pin":4711}]'
