@@ -24,7 +24,6 @@ from cluster.errors import PermissionDenied
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, Position, Principal
-from cluster.node.core.clients.aggregates import WITHOUT_ROLE
 from cluster.simulate.connection import Connection
 from cluster.simulate.node import SimulatedNode
 from cluster.simulate.recording import BEGINNING, BODY, VIEW, Received
@@ -93,7 +92,7 @@ class Reader:
                     keys = [row["document"] for row in rows]
                     terms = {key: self._terms(DocumentId(space, key), aggregate.export, order.search) for key in keys}
                     yield f"searchable words and tags of {order.name}", terms
-            yield f"feed of {name}", self._feed(space, name + WITHOUT_ROLE)
+            yield f"feed of {name}", self._feed(space, name)
 
     def _exists(self, document: DocumentId) -> bool:
         return self._node.document(document).alive
@@ -145,7 +144,8 @@ class Reader:
         values: dict[str, Any] = {}
         after = ""
         while True:
-            page = self._read(Kind.QUERY, DocumentId(space, ""), aggregate, msgspec.json.encode(after)) or {}
+            with self._node.without_owners():
+                page = self._read(Kind.QUERY, DocumentId(space, ""), aggregate, msgspec.json.encode(after)) or {}
             values |= {change["document"]: change["value"] for change in page.get("changes", [])}
             if not page.get("more"):
                 return dict(sorted(values.items()))

@@ -4,7 +4,8 @@ A document is *suspended* if its code has an earlier format (`MetadataCache.susp
 the deployed code, and that code has other access rules. If only message handlers differ, only their messages are refused.
 
 Such a document runs only upgrades and the commands of operators. A client's command never runs on the old code because the
-upgrade before it has failed: the leader does not propose it, or apply rejects it (`upgrades.check_not_overtaken`).
+upgrade before it has failed: the leader does not propose it, or apply rejects it (`upgrades.check_not_overtaken`). The leader's
+own commands, such as alarms, are proposed only once the upgrade has been applied.
 
 Operations also wait while a link holds a field that its source hides, until the leader has logged the corrected copy.
 
@@ -19,6 +20,7 @@ from cluster.documents.runtime import EVERYTHING
 from cluster.errors import ClusterError, CodeMissing, DocumentSuspended, Unavailable
 from cluster.errors.wording import STRANDED
 from cluster.shard.apply.upgrades import next_code
+from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.link_filters import link_filter
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import LiveDocument
@@ -63,9 +65,15 @@ def refusal(
 ) -> ClusterError | None:
     """Return the error for an operation on a document that may not serve it, or None if it may.
 
+    A stranded document is recorded for `moot status`.
+
     channel: the name of the message, or None if the operation may call any handler.
     """
     is_old = metadata.suspends(live.program)
+    has_links = live.instance is not None and live.instance.links is not None
+    if not (is_old or has_links or live.upgrade_failed or live.frozen) and (live.id.space, live.code_hash) in metadata.standing:
+        return None  # nearly every write ends here
+
     try:
         is_suspended = is_old or _is_refused(_changed_outlets(live, metadata, programs), live, channel)
         if not is_suspended and not _has_exposed_links(live, metadata, programs):
@@ -75,8 +83,26 @@ def refusal(
 
     if not (is_suspended or live.frozen) or awaits_upgrade(live, metadata, programs):
         return upgrading_error()
-    message = "" if is_old else _explain(live, metadata)
-    return suspended_error(live.id.space, principal, message)
+    space = live.id.space
+    if is_old:
+        return suspended_error(space, principal)
+
+    cause, remedy = _explain(live)
+    if not live.frozen:  # `moot status` lists it as frozen
+        metadata.stranded[space] = f"{live.id} {STRANDED}: {cause}, and the access rules have changed; {remedy}"
+    message = f"the document is suspended, because the deployed code has other access rules and {cause}; {remedy}"
+    return suspended_error(space, principal, message)
+
+
+def changes_ahead(space: Space, key: str, code_hash: bytes, metadata: MetadataCache, programs: ProgramCache) -> frozenset[str]:
+    """Return `Program.changed_by` the code that is deployed for a key, if this code is older. Raises CodeMissing."""
+    if space.lists(code_hash):
+        is_behind = bool(space.codes_after(code_hash, key))
+    else:  # it may also be newer than this node's metadata
+        is_behind = metadata.unlisted.version_of(code_hash, programs) < space.version_max
+    if not is_behind:
+        return _UNCHANGED
+    return programs.changed_outlets(code_hash, space.code_for(key))
 
 
 def _is_refused(changed: frozenset[str], live: LiveDocument, channel: str | None) -> bool:
@@ -93,14 +119,7 @@ def _changed_outlets(live: LiveDocument, metadata: MetadataCache, programs: Prog
     space = metadata.find_space(live.id.space)
     if space is None or not live.alive or (not is_stuck and awaits_upgrade(live, metadata, programs)):
         return _UNCHANGED
-
-    if space.lists(live.code_hash):
-        is_behind = bool(space.codes_after(live.code_hash, live.id.key))
-    else:  # it may also be newer than this node's metadata
-        is_behind = metadata.unlisted.version_of(live.code_hash, programs) < space.version_max
-    if not is_behind:
-        return _UNCHANGED
-    return programs.changed_outlets(live.code_hash, space.code_for(live.id.key))
+    return changes_ahead(space, live.id.key, live.code_hash, metadata, programs)
 
 
 def _has_exposed_links(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache) -> bool:
@@ -111,17 +130,12 @@ def _has_exposed_links(live: LiveDocument, metadata: MetadataCache, programs: Pr
     return withheld is not None and bool(links.corrections(withheld))
 
 
-def _explain(live: LiveDocument, metadata: MetadataCache) -> str:
-    """Return the cause and the remedy for a stranded document, and remember them for `moot status`."""
+def _explain(live: LiveDocument) -> tuple[str, str]:
+    """Return why a document is stranded, and the remedy."""
     space = live.id.space
-    start = "the document is suspended, because the deployed code has other access rules and"
-    if live.frozen:  # `moot status` lists it as frozen
-        return f"{start} the document is frozen; an operator must thaw it"
+    if live.frozen:
+        return "the document is frozen", "an operator must thaw it"
     if live.upgrade_failed:
-        cause = "its upgrade has failed"
         remedy = f"fix the hook (moot space errors {space}) and deploy it, or run: moot space rollback {space}"
-    else:
-        cause = "no upgrade leads to that code"
-        remedy = f"deploy a higher version of {space} that keeps the document's fields"
-    metadata.stranded[space] = f"{live.id} {STRANDED}: {cause}, and the access rules have changed; {remedy}"
-    return f"{start} {cause}; {remedy}"
+        return "its upgrade has failed", remedy
+    return "no upgrade leads to that code", f"deploy a higher version of {space} that keeps the document's fields"

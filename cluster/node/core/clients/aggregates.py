@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -36,9 +37,6 @@ from cluster.shard.refusals import failure_for_clients
 
 MERGED_BYTES = 64 * 1024
 """The bytes of partial results to merge per turn. Merging this much takes a few milliseconds."""
-
-WITHOUT_ROLE = "?"
-"""The suffix of an aggregate's name that waives the caller's role. The test kit uses it, because its cluster is plain."""
 
 Requester = tuple[int, int, Permit | None]
 """A client's request: its stream number, its operation ID, and its permit if the index is scoped."""
@@ -102,6 +100,8 @@ class Aggregates:
         self._cluster_id = context.cluster_id
         self._streams = streams
         self.deadline_ms = math.inf  # this task has no timers
+        self.owns_space: Callable[[str, str], bool] = partial(owns_space, context.metadata)
+        """Returns whether a principal owns a space. The test kit replaces it, because its cluster is plain."""
 
         streams.answer_here(Kind.QUERY, lambda number, query: self._asked.append((number, query)))
         self._asked: list[tuple[int, Operation]] = []
@@ -186,21 +186,20 @@ class Aggregates:
 
         Raises PermissionDenied, or an error from `find` or `DeclaredAggregate.page`.
         """
-        name = query.aggregate.removesuffix(WITHOUT_ROLE)
-        _, aggregate, index = self.find(query.space, name)
+        _, aggregate, index = self.find(query.space, query.aggregate)
         if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
         hides_count = aggregate.hides_count
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
-            return QueryKey(query.space, name, query.page, "", public, hides_count=hides_count)
+            return QueryKey(query.space, query.aggregate, query.page, "", public, hides_count=hides_count)
         page = aggregate.page(index, query.page)
         who = query.principal if page.personal else ""
-        return QueryKey(query.space, name, query.page, who, scope=page.scope, hides_count=hides_count)
+        return QueryKey(query.space, query.aggregate, query.page, who, scope=page.scope, hides_count=hides_count)
 
     def _needs_public_feed(self, query: Operation, aggregate: DeclaredAggregate) -> bool:
         """Whether the caller may not have the full feed. Raises PermissionDenied if there is no public one either."""
-        if not query.aggregate.endswith(WITHOUT_ROLE) and owns_space(self._metadata, query.space, query.principal):
+        if self.owns_space(query.space, query.principal):
             return False
         if self._gates.admits(aggregate.grants_feed, query.space, query.principal):
             return False

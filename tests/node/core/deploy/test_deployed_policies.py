@@ -6,7 +6,14 @@ import msgspec
 import pytest
 
 from cluster.documents.deploy.bundle import from_source
+from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Consistency, Kind
+from cluster.shard.indexes import indexer, validity
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.code.program_cache import ProgramCache
+from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.reads import totals
+from cluster.shard.scheduling.permits import Job
 from tests.node.core.alarm_cluster import Worker, authored
 from tests.node.core.world import failure_of
 
@@ -149,18 +156,164 @@ def test_a_suspension_ends_with_a_working_hook_or_a_rollback(remedy):
     assert not any(node.core.metadata.stranded for node in world.nodes.values())
 
 
-def test_a_feed_reports_a_suspended_document_as_removed():
+def test_a_feed_reports_a_suspended_document_as_removed(monkeypatch):
     world, client = started()
 
     def follow(name, after=""):
         page = client.result(Kind.QUERY, "", name, msgspec.json.encode(after), space="profile")
         return [change["value"] for change in page["changes"]], page["after"]
 
-    first = {name: follow(name) for name in ("Pay", "Pay?")}
+    def follow_both(after=("", "")):
+        full = follow("Pay", after[0])
+        with monkeypatch.context() as patch:
+            patch.setattr(world.nodes["n1"].core.clients.aggregates, "owns_space", lambda space, who: False)
+            return full, follow("Pay", after[1])
+
+    first = follow_both()
+    assert [values for values, _ in first] == [[84000]] * 2
     deploy(world, HIDDEN, fails=True)
     ask(client, Kind.READ)
-    for name, (values, after) in first.items():
-        assert (values, follow(name, after)[0]) == ([84000], [None])
+    assert [values for values, _ in follow_both([after for _, after in first])] == [[None]] * 2
+    assert failure_of(client.insist(Kind.QUERY, "", "Pay?", b'""', space="profile")).reason == "INVALID_REQUEST"
+
+
+def indexed(client):
+    return [row["document"] for row in client.result(Kind.QUERY, "", "Pay.rows", {}, space="profile")["rows"]]
+
+
+@pytest.mark.parametrize(
+    ("base", "canary", "plan", "is_served"),
+    [
+        (SECOND, CLOSED, {"keys": ["other"]}, True),
+        (SECOND, CLOSED, {"prefix": "b"}, True),
+        (SECOND, CLOSED, {"keys": ["a"]}, False),
+        (CLOSED, SECOND, {"keys": ["other"]}, False),
+    ],
+    ids=["another key", "another prefix", "this key", "old rules for another key"],
+)
+def test_during_a_rollout_an_index_has_a_stuck_document_only_if_that_serves(base, canary, plan, is_served):
+    world, client = started()
+    deploy(world, base, fails=True)
+    ask(client, Kind.READ)
+    deploy(world, canary.replace("version=2", "version=3"), fails=True, plan=plan)
+    assert (ask(client, Kind.READ).failure is None, indexed(client)) == (is_served, ["a"] * is_served)
+
+
+def test_too_many_stuck_documents_count_as_selected_by_a_rollout(monkeypatch):
+    monkeypatch.setattr(totals, "PINNED_MAX", 0)
+    world, client = started()
+    deploy(world, SECOND, fails=True)
+    ask(client, Kind.READ)
+    assert indexed(client) == ["a"]
+    deploy(world, CLOSED.replace("version=2", "version=3"), plan={"keys": ["other"]})
+    assert indexed(client) == []
+
+
+def test_a_stuck_document_whose_code_is_lost_delays_the_queries_of_its_space_only_briefly(monkeypatch):
+    monkeypatch.setattr(totals, "CODE_WAIT_MS", 500)
+    world, client = started()
+    deploy(world, HIDDEN, fails=True)
+    ask(client, Kind.READ)
+    client.result(Kind.CREATE, "b", space="profile")
+    assert indexed(client) == ["b"]
+
+    def lack_code(programs, code_hash, deployed):
+        programs.missing.add(code_hash)
+        raise CodeMissing("the bundle is lost", retry_after_ms=50)
+
+    monkeypatch.setattr(ProgramCache, "changed_outlets", lack_code)
+    began_ms = world.now_ms
+    assert indexed(client) == ["b"]
+    assert world.now_ms >= began_ms + 500
+
+
+def test_an_index_that_the_previous_release_has_built_loses_its_suspended_documents(monkeypatch):
+    with monkeypatch.context() as previous:
+        previous.setattr(validity, "INDEX_FORMAT", 2)
+        previous.setattr(indexer, "pin_outline", lambda outline, code_hash: outline)
+        world, client = started()
+        for node in world.nodes.values():
+            validity.claim_indexes(node.engine, 1)
+        deploy(world, HIDDEN, fails=True)
+        ask(client, Kind.READ)
+        assert indexed(client) == ["a"]
+        world.run(1_000)
+
+    for node in world.nodes.values():
+        node.crash(lose_unsynced=False)
+        assert validity.claim_indexes(node.engine, 2)
+        node.boot()
+    world.run_until(world.settled)
+    assert indexed(world.client()) == []
+
+
+UNATTENDED = """
+    seen: list[str] = field.private()
+
+    @on.message
+    def arm(self, ctx: Command, what: str) -> None:
+        if what == "alarm":
+            ctx.after(timedelta(seconds=1), self.ring)
+        if what == "timeout":
+            ctx.ask(Principal("bob", "acme"), "why", self.gave_up, timedelta(seconds=1))
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        self.seen.append("alarm")
+
+    @on.answer
+    def gave_up(self, ctx: Command, answer: Maybe[str]) -> None:
+        self.seen.append("timeout")
+
+    # hook
+"""
+
+
+@pytest.mark.parametrize("what", ["alarm", "timeout"])
+def test_a_timer_waits_for_the_outcome_of_the_upgrade_that_it_causes(what):
+    def with_timers(source):
+        return source.replace("    # hook\n", UNATTENDED)
+
+    def seen():
+        live = world.leader("a", "profile").core.replicas[1].cache.get("profile", "a")
+        return live.upgrade_failed > 0, live.instance.state()["seen"]
+
+    world, client = authored("profile", with_timers(FIRST), shards=1)
+    client.result(Kind.CREATE, "a", space="profile")
+    client.result(Kind.SEND, "a", "arm", {"what": what}, space="profile")
+    deploy(world, with_timers(HIDDEN), fails=True)
+    assert seen() == (False, [])
+    world.run(2_000)
+    assert seen() == (True, [])
+
+    deploy(world, with_timers(HIDDEN).replace("version=2", "version=3"))
+    world.run(3_000)
+    assert seen() == (False, [what])
+
+
+@pytest.mark.parametrize("kind", ["ALARM", "ANSWER", "LINK", "SENT", "CONNECT", "DISCONNECT", "EXPIRE"])
+def test_no_command_of_the_leader_shares_an_entry_with_an_upgrade(kind):
+    world, _ = started()
+    deploy(world, HIDDEN, fails=True)
+    replica = world.leader("a", "profile").core.replicas[1]
+    code_hash = replica.cache.get("profile", "a").code_hash
+    job = Job(LogCommand(CommandKind[kind], "profile", "a", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, code_hash))
+    permits = replica.proposer._get_permits()
+    permits.begin(world.now_ms)
+    result = replica.proposer.batcher.make_entries([], world.wall_ms, ReadyBuilder(), [job], permits)
+    assert [each.kind for _, _, commands in result.entries for each in commands] == [CommandKind.UPGRADE]
+    assert [waiting for _, waiting, _ in result.waiting] == [job]
+
+
+@pytest.mark.parametrize(("source", "is_withheld"), [(SECOND, False), (HIDDEN, True)], ids=["same rules", "other rules"])
+def test_the_leader_withholds_its_commands_for_a_suspended_document_that_is_not_in_memory(source, is_withheld, monkeypatch):
+    world, client = started()
+    deploy(world, source, fails=True)
+    ask(client, Kind.READ)
+    replica = world.leader("a", "profile").core.replicas[1]
+    monkeypatch.setattr(type(replica.cache), "peek_even_if_busy", lambda cache, space, key: None)
+    command = LogCommand(CommandKind.SENT, "profile", "a", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
+    assert replica.proposer.batcher.withholds(command) == is_withheld
 
 
 def test_after_a_failed_upgrade_only_the_messages_that_have_changed_are_refused():
