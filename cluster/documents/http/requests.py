@@ -431,12 +431,13 @@ def check_request(
 ) -> Request:
     """Validate a decoded payload and return its request. Raises InvalidPayload, or TooLarge with the exceeded limit.
 
-    repeats: whether a name in the query may have a list of values.
+    repeats: whether a name in the query keeps all its values, instead of the last.
     """
     for name in given:
         if name not in _MEMBERS:
             raise InvalidPayload(f"a request has no {name!r}")
-    query = MultiDict(_texts(given, "query", lists=repeats))
+    pairs = _texts(given, "query", lists=True)
+    query = MultiDict(pairs if repeats else dict(pairs).items())
     headers = Headers(_texts(given, "headers"))
     body = _checked_body(given)
     members: Any = given

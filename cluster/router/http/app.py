@@ -129,6 +129,8 @@ _SHOWS_A_DOCUMENT: Final = frozenset(error.reason for error in (UnknownChannel, 
 _CONTROL: Final = re.compile("[\\x00-\\x1f]")
 _READ: Final = Kind.READ.value
 _SEND: Final = Kind.SEND.value
+_ONE_VALUE_PER_NAME: Final = (InvalidPayload.reason, "the query of a request must be an object with string values")
+"""How a node of release 0.8 rejects a repeated name. A cluster with such a node has no code that keeps all values."""
 _SESSION: Final = SESSION_PATH.encode()
 
 
@@ -339,8 +341,7 @@ class HttpEdge:
             operation.kind = _SEND
             operation.session = key_of_call(principal, _idempotency_key(headers))
         outcome: Outcome = yield operation
-        if isinstance(outcome, Failure) and outcome.reason == InvalidPayload.reason and _repeated_in(query):
-            # Nodes of release 0.8, and writes to code before bundle format 9, accept only one value per name.
+        if isinstance(outcome, Failure) and (outcome.reason, outcome.message) == _ONE_VALUE_PER_NAME:
             operation = copy(operation)
             operation.payload = payload_of(replace(request, query=_last_values(query)))
             outcome = yield operation
@@ -532,10 +533,6 @@ def _one(query: MultiDict[str], name: str, default: str = "") -> str:
     except BadRequest:
         raise InvalidRequest(f"the query has several values for {name!r}: send one") from None
     return value
-
-
-def _repeated_in(query: MultiDict[str]) -> bool:
-    return any(isinstance(value, list) for value in grouped(query).values())
 
 
 def _last_values(query: MultiDict[str]) -> MultiDict[str]:

@@ -5,11 +5,15 @@ import json
 import pytest
 
 from cluster import Blob
+from cluster.documents.declaration.routes import Routes
 from cluster.documents.deploy.bundle import from_source
+from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.http.bad_request import BadRequest
 from cluster.documents.http.multi_dict import MultiDict
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, MULTIPART_MEDIA_TYPE, Request
+from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.wasm.http_calls import request_json
+from cluster.errors import InvalidPayload
 from cluster.simulate import load
 from tests.router.http_serving import browsing
 from tests.stored_bundles import simulate_stored, stored
@@ -136,4 +140,22 @@ async def test_no_list_is_logged_for_stored_code(monkeypatch):
         browser.backend.deploy("site", stored(from_source(SOURCE), 8))
         for _ in range(2):
             assert (await browser.post("/site/k/one?a=1&a=2", headers={"idempotency-key": "same"})).body == b"2"
-        assert json.loads(browser.backend.seen[-1].payload)["query"] == {"a": "2"}
+    program = BundleLoader().load(stored(from_source(SOURCE), 8).encode())
+    assert json.loads(program.check(HTTP_CHANNEL, browser.backend.seen[-1].payload))["query"] == {"a": "2"}
+
+
+@pytest.mark.parametrize(
+    ("message", "status"), [("the query of a request must be an object with string values", 200), ("another cause", 400)]
+)
+async def test_a_gateway_reduces_a_query_only_for_a_node_of_the_previous_release(message, status, monkeypatch):
+    check = Routes.check
+
+    def reject_lists(routes, given, semantics):
+        if isinstance(given["query"]["a"], list):
+            raise InvalidPayload(message)
+        return check(routes, given, semantics)
+
+    monkeypatch.setattr(Routes, "check", reject_lists)
+    async with browsing() as browser:
+        browser.backend.deploy("site", SOURCE)
+        assert (await browser.post("/site/k/one?a=1&a=2")).status == status
