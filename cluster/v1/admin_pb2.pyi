@@ -3514,6 +3514,7 @@ class DeploySpaceRequest(_message.Message):
     AS_STORED_FIELD_NUMBER: _builtins.int
     RESTAMP_FIELD_NUMBER: _builtins.int
     DEPLOYED_WITH_FIELD_NUMBER: _builtins.int
+    PRECEDES_DEPLOYMENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -3534,6 +3535,8 @@ class DeploySpaceRequest(_message.Message):
     """If true, the call deploys the space's latest code in the current bundle format, and ignores the other fields except
     `space`. It returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the code's author must do that.
     """
+    precedes_deployment: _builtins.bool
+    """With `check_only`, whether to fail if the cluster accepts no deployment yet, because an upgrade is unfinished."""
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleFile]:
         """The files of the bundle. The node that receives the call converts them to the canonical encoding."""
@@ -3571,10 +3574,11 @@ class DeploySpaceRequest(_message.Message):
         as_stored: _builtins.bool = ...,
         restamp: _builtins.bool = ...,
         deployed_with: _abc.Iterable[_builtins.str] | None = ...,
+        precedes_deployment: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "precedes_deployment", b"precedes_deployment", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5153,6 +5157,7 @@ class ExportDocumentsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
+    WITH_RETIRED_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     page_token: _builtins.str
@@ -5161,6 +5166,8 @@ class ExportDocumentsRequest(_message.Message):
     """The maximum number of documents. The default and upper bound is 256."""
     key: _builtins.str
     """If set, only this document is returned, if it exists."""
+    with_retired: _builtins.bool
+    """Whether to include the retired keys that were not erased. Such an entry has only `key`, and MessagePack's nil as `state`."""
     def __init__(
         self,
         *,
@@ -5168,10 +5175,11 @@ class ExportDocumentsRequest(_message.Message):
         page_token: _builtins.str = ...,
         limit: _builtins.int = ...,
         key: _builtins.str = ...,
+        with_retired: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space", "with_retired", b"with_retired"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5215,6 +5223,7 @@ class ExportLocalDocumentsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
+    WITH_RETIRED_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     page_token: _builtins.str
@@ -5223,6 +5232,8 @@ class ExportLocalDocumentsRequest(_message.Message):
     """The maximum number of documents. The default and upper bound is 256."""
     key: _builtins.str
     """If set, only this document is returned, if it exists."""
+    with_retired: _builtins.bool
+    """Whether to include the retired keys that were not erased. Such an entry has only `key`, and MessagePack's nil as `state`."""
     def __init__(
         self,
         *,
@@ -5230,10 +5241,11 @@ class ExportLocalDocumentsRequest(_message.Message):
         page_token: _builtins.str = ...,
         limit: _builtins.int = ...,
         key: _builtins.str = ...,
+        with_retired: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space", "with_retired", b"with_retired"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5433,7 +5445,9 @@ class ImportedDocument(_message.Message):
     key: _builtins.str
     """The document's key."""
     state: _builtins.bytes
-    """The state, as in `ExportedDocument`, at most 8 MiB. If it is empty, the constructor runs with `arguments`."""
+    """The state, as in `ExportedDocument`, at most 8 MiB. If it is empty, the constructor runs with `arguments`.
+    MessagePack's nil stands for a retired key, which is imported as a deleted document and needs no other field.
+    """
     code_hash: _builtins.bytes
     """The hash of the bundle that the document runs."""
     index: _builtins.int

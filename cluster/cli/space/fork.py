@@ -38,7 +38,9 @@ from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
+from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.deployments import restamp
+from cluster.tools.transfer.importing import copy_retired_keys
 from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Result, Snapshot
 
 PAGE: Final = 1_000
@@ -68,6 +70,7 @@ def fork(
     """Copy all documents of a space from a restored node into a new space of a running cluster.
 
     The new space gets the code that the original had at the restored point in time. The copies have no asks or flows.
+    Retired keys stay retired.
 
     Existing documents are left unchanged, so you can repeat an interrupted command. To put documents back under their own keys,
     use `moot space restore`.
@@ -95,10 +98,13 @@ def fork(
 async def _fork_space(
     access: NamedCluster, cluster: Cluster, name: str, to: str, *, with_alarms: bool, without_alarms: bool
 ) -> tuple[int, dict[str, Result]]:
-    """Return the number of documents in the restored space, and the result for each one that the target space lacked."""
+    """Return the number of documents and of refused retired keys, and the result for each one that the target space lacked."""
     results: dict[str, Result] = {}
     async with open_client(access) as past, cluster.client() as present:
         codes = await _create_target_space(past, present, name, to)
+        taken: list[Problem] = []
+        await copy_retired_keys(past.admin, name, present.admin, to, Report(taken.append))
+        results |= {each.key: Result("failed", cause=each.cause) for each in taken}
         existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
         restorer = Restorer(present.admin, with_alarms=with_alarms, without_alarms=without_alarms)
@@ -111,7 +117,7 @@ async def _fork_space(
         with progress("copying", len(missing)) as advance:
             for first in range(0, len(missing), AT_ONCE):
                 await asyncio.gather(*map(copy, missing[first : first + AT_ONCE]))
-    return len(keys), results
+    return len(keys) + len(taken), results
 
 
 async def call_with_retries(client: Client, method: str, **fields: Any) -> Any:

@@ -4,6 +4,9 @@ Unlike a fork, an import keeps the document's alarms, asks and flows. The index 
 generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a repeated import is
 recognized even after the document has changed.
 
+A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, because the code that asks its
+space may be deployed later.
+
 Invariant: an import never changes a document that exists.
 """
 
@@ -31,6 +34,10 @@ STATE_BYTES_MAX: Final = Settings().state_bytes_max
 INDEX_MAX: Final = INTEGER_MAX // 2
 """The highest index that can be imported, which leaves room for later commands."""
 DIGEST_BYTES: Final = 12
+RETIRED: Final = msgspec.msgpack.encode(None)
+"""The state of a retired key. A node of release 0.8 rejects it, whereas it would ignore a flag and run the constructor."""
+RETIRED_PROTOCOL_VERSION: Final = 9
+"""The peer version of the nodes that can apply such an import."""
 
 
 class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -58,8 +65,14 @@ order_of: Final = of_json(ImportOrder, InvalidRequest, "invalid import request")
 
 
 def _check_absent(live: LiveDocument | None, order: ImportOrder) -> None:
-    if live is None or live.instance is None:
+    if live is None:
         return
+    if live.instance is None:
+        if live.epoch and order.state == RETIRED:
+            raise DocumentExists(f"{live.id} was already deleted", same="yes")
+        return
+    if order.state == RETIRED:
+        raise DocumentExists(f"{live.id} is a retired key, but a document has taken it here: check who created that")
     if live.imported == order.digest or (live.code_hash.hex() == order.code and live.instance.dump() == order.state):
         raise DocumentExists(f"{live.id} was already imported", same="yes")
     raise DocumentExists(f"{live.id} already exists with different content, and was left unchanged")
@@ -79,6 +92,13 @@ def check_order(
     if not 0 <= order.index <= INDEX_MAX:
         raise InvalidRequest(f"the index must be between 0 and {INDEX_MAX}")
     check_size(order.state)
+
+    if order.state == RETIRED:
+        if metadata.current.protocol < RETIRED_PROTOCOL_VERSION:
+            raise InvalidRequest("cannot import a retired key during an upgrade; run: moot node finish-upgrade")
+        _check_absent(live, order)
+        latest = metadata.code_for(*document)
+        return latest, msgspec.json.encode(ImportOrder(0, latest.hex(), RETIRED))
 
     space = metadata.find_space(document.space)
     code_hash = None
@@ -114,14 +134,20 @@ def uploads_of(payload: bytes) -> list[tuple[str, int, str]]:
 
 
 def check(live: LiveDocument, run: Run) -> None:
-    """Raise DocumentExists if the document exists."""
-    if live.alive:
+    """Raise DocumentExists if the document exists, or if a key to retire has a tombstone."""
+    if live.epoch:
         _check_absent(live, order_of(run.payload))
 
 
 def run(live: LiveDocument, run: Run) -> Outcome:
-    """Create the document. The command takes the index after the exported position."""
+    """Create the document or the tombstone. The command takes the index after the exported position."""
     order = order_of(run.payload)
+    if order.state == RETIRED:
+        live.epoch = live.next_epoch
+        live.index = 0
+        live.code_hash = run.command.code_hash
+        return Outcome(Code.OK, b"null")
+
     program = run.program(run.command.code_hash)
     begin_incarnation(live, run, program, program.load(live.id, order.state), order.index)
     live.imported = order.digest

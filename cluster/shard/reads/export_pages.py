@@ -2,7 +2,8 @@
 
 Documents are not loaded, so an export neither runs their code nor evicts the working set from the cache.
 
-Invariant: a page lists every existing document in its key range, either with a state, with a pack or with a problem.
+Invariant: a page lists every existing document in its key range, either with a state, with a pack or with a problem. It
+also lists the retired keys (`cluster.shard.system.deciders`) with the state `RETIRED`, unless they were erased.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from cluster.shard.apply.imports import RETIRED
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.persistence.cache import DocumentCache
@@ -47,13 +49,17 @@ class ExportPage(Struct):
     next_page_token: str = ""
 
 
-def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, last: bool) -> ExportPage:
-    """Build a page from the first of these keys and stored checkpoints. `last` means that the shard has no further rows."""
+def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, last: bool, retires: bool) -> ExportPage:
+    """Build a page from the first of these keys and stored checkpoints.
+
+    last: whether the shard has no further rows.
+    retires: whether the space retires the keys of deleted documents.
+    """
     documents: list[ExportedDocument] = []
     packs: set[str] = set()
     size = 0
     for count, (key, body) in enumerate(rows, 1):
-        if (document := export_document(cache, space, key, body)) is not None:
+        if (document := export_document(cache, space, key, body, retires=retires)) is not None:
             documents.append(document)
             size += len(document.state)
             if document.pack:
@@ -63,14 +69,16 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     return ExportPage(documents)
 
 
-def export_document(cache: DocumentCache, space: str, key: str, body: bytes) -> ExportedDocument | None:
-    """Return a document's current state, or None if it does not exist. `body` is its stored checkpoint, which may be stale."""
+def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, retires: bool) -> ExportedDocument | None:
+    """Return a document's current state, or None if there is nothing to export. `body` is its checkpoint, maybe stale."""
     if (space, key) in cache.held:
         return ExportedDocument(key, problem="it is parked, or its replicas are being compared; see `moot status`")
     cache.check_idle((space, key))
     current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
-    if current is None or not current.alive:
+    if current is None or not current.epoch:
         return None
+    if not current.alive:
+        return ExportedDocument(key, state=RETIRED) if retires and not current.erased_ms else None
     if current.frozen == FREEZE_AFTER_DIVERGENCE:
         return ExportedDocument(key, problem="its replicas have diverged; choose one with `moot doc thaw`")
 

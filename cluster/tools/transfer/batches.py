@@ -7,6 +7,7 @@ from collections import deque
 from typing import Any, Final
 
 from cluster.errors import Applied, BalanceExhausted, Unavailable
+from cluster.shard.apply.imports import RETIRED
 from cluster.tools.transfer.calls import Admin, Backoff, Report, insist
 
 BATCH_DOCUMENTS_FIRST: Final = 4
@@ -57,6 +58,11 @@ class ImportBatcher:
         self._waiting.append((line, document))
         self._bytes += size
 
+    async def retire(self, line: int, key: str) -> None:
+        """Buffer a retired key. It is reported only if it is refused."""
+        if not self._dry_run:
+            await self.add(line, {"key": key, "state": RETIRED})
+
     async def _dispatch(self) -> None:
         """Start sending the buffered documents, once there is room for another batch."""
         while self._sending and (len(self._sending) >= IN_FLIGHT_MAX or self._bytes > BATCH_BYTES):
@@ -105,6 +111,8 @@ class ImportBatcher:
             raise BalanceExhausted(result.message)
         if result.reason:
             self._report.refuse(line, document["key"], result.message)
+        elif document.get("state") == RETIRED:
+            return
         elif result.existed:
             self._report.existing += 1
         else:

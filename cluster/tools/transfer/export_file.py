@@ -1,6 +1,6 @@
 """The export format: JSON Lines with one record per line. docs/transfer.md specifies it.
 
-    header (chunk* document | omitted)* code+ space end
+    header (chunk* document | omitted | retired)* code+ space end
 
 The code follows the documents, because only then is it known which versions are in use.
 """
@@ -20,7 +20,8 @@ from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.command_errors import WrongUsage
 from cluster.tools.transfer.text_input import bad_input, lines_of
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""The version of new exports. Version 1 differs only in that it has no retired keys."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024
 """The files of one document are buffered in memory up to this size, and in a temporary file beyond it."""
 
@@ -66,6 +67,12 @@ class Omitted(Record, frozen=True, tag="omitted"):
     reason: str
 
 
+class Retired(Record, frozen=True, tag="retired"):
+    """The key of a deleted document that decided on access to others."""
+
+    key: str
+
+
 class Code(Record, frozen=True, tag="code"):
     """One version of the space's code."""
 
@@ -100,9 +107,10 @@ class End(Record, frozen=True, tag="end"):
     documents: int
     omitted: int
     chunks: int
+    retired: int = 0
 
 
-_decode: Final = msgspec.json.Decoder(Header | Chunk | Document | Omitted | Code | Space | End).decode
+_decode: Final = msgspec.json.Decoder(Header | Chunk | Document | Omitted | Retired | Code | Space | End).decode
 
 
 def line_of(record: Record) -> bytes:
@@ -145,13 +153,13 @@ def verify(text: TextIO) -> Summary:
     line, header = next(records, (1, None))
     if not isinstance(header, Header):
         raise _damage_error(line, "the header is missing")
-    if header.version != FORMAT:
-        raise bad_input(f"the export has version {header.version}, and this release reads version {FORMAT}", "upgrade `moot`")
+    if not 1 <= header.version <= FORMAT:
+        raise bad_input(f"the export has version {header.version}, and this release reads 1 to {FORMAT}", "upgrade `moot`")
 
     space = None
     used = set[str]()
     codes = set[str]()
-    documents = omitted = chunks = offset = 0
+    documents = omitted = retired = chunks = offset = 0
     digest = hashlib.sha256()
 
     for line, record in records:
@@ -172,6 +180,8 @@ def verify(text: TextIO) -> Summary:
                 used.add(record.code)
             case Omitted():
                 omitted += 1
+            case Retired():
+                retired += 1
             case Code():
                 if code_hash(record.bundle).hex() != record.hash:
                     raise _damage_error(line, "the code does not match its hash")
@@ -179,8 +189,8 @@ def verify(text: TextIO) -> Summary:
             case Space():
                 space = record
             case End():
-                if record != End(documents, omitted, chunks):
-                    found = f"{documents} documents, {omitted} omitted and {chunks} chunks"
+                if record != End(documents, omitted, chunks, retired):
+                    found = f"{documents} documents, {omitted} omitted, {retired} retired keys and {chunks} chunks"
                     raise _damage_error(line, f"the file has {found}, which does not match its end record")
                 if space is None or not used <= {each.code for each in space.deployments} <= codes:
                     raise _damage_error(line, "code is missing")

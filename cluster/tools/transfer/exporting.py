@@ -16,11 +16,12 @@ from msgspec import Raw
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
+from cluster.shard.apply.imports import RETIRED
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.deployments import code_records
-from cluster.tools.transfer.export_file import FORMAT, SPOOL_BYTES, Chunk, Document, End, Header, Omitted, line_of
+from cluster.tools.transfer.export_file import FORMAT, SPOOL_BYTES, Chunk, Document, End, Header, Omitted, Retired, line_of
 
 READS_MAX: Final = 5
 """How often a document is read if it keeps dropping files while they are exported."""
@@ -30,13 +31,13 @@ async def export_space(admin: Admin, space: str, out: IO[bytes], report: Report,
     """Write a complete export. By default, the nodes choose the page size. Raises ClusterError or OSError."""
     out.write(line_of(Header(FORMAT, space)))
     writer = _DocumentWriter(admin, space, out, report)
-    async for page in _pages(admin, space, page_size):
+    async for page in pages_of(admin, space, page_size):
         for document in page:
             await writer.write(document)
         report.show_progress()
     async for record in code_records(admin, space, writer.used):
         out.write(line_of(record))
-    out.write(line_of(End(report.transferred, report.problems, writer.chunks)))
+    out.write(line_of(End(report.transferred, report.problems, writer.chunks, writer.retired)))
 
 
 def from_own_replicas(node: Admin) -> Admin:
@@ -52,10 +53,11 @@ def from_own_replicas(node: Admin) -> Admin:
     return admin
 
 
-async def _pages(admin: Admin, space: str, page_size: int) -> AsyncIterator[Any]:
+async def pages_of(admin: Admin, space: str, page_size: int = 0) -> AsyncIterator[Any]:
+    """Yield the `ExportedDocument` entries of each page of a space, including its retired keys."""
     token = ""
     while True:
-        page = await insist(admin, "ExportDocuments", space=space, page_token=token, limit=page_size)
+        page = await insist(admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True)
         yield page.documents
         if not (token := page.next_page_token):
             return
@@ -65,7 +67,7 @@ class _DocumentWriter:
     """Writes documents with their files.
 
     used: the hashes of the code that the written documents run.
-    chunks: the number of chunks written.
+    chunks, retired: the numbers of chunks and of retired keys written.
     """
 
     def __init__(self, admin: Admin, space: str, out: IO[bytes], report: Report) -> None:
@@ -75,12 +77,17 @@ class _DocumentWriter:
         self._report = report
         self.used: set[str] = set()
         self.chunks = 0
+        self.retired = 0
 
     async def write(self, document: Any) -> None:
         """Write an `ExportedDocument`, or the reason why it is omitted."""
         key = document.key
         problem = "its files changed faster than they could be exported"
         for _ in range(READS_MAX):
+            if document.state == RETIRED:
+                self._out.write(line_of(Retired(key)))
+                self.retired += 1
+                return
             if document.problem:
                 problem = document.problem
                 break
@@ -91,7 +98,9 @@ class _DocumentWriter:
                 problem = "one of its files is lost"
                 break
             except UnknownBlob:
-                current = (await insist(self._admin, "ExportDocuments", space=self._space, key=key)).documents
+                current = (
+                    await insist(self._admin, "ExportDocuments", space=self._space, key=key, with_retired=True)
+                ).documents
                 if not current:
                     return  # it was deleted during the export
                 document = current[0]

@@ -13,12 +13,13 @@ import msgspec
 from cluster.documents.state.values.blob import UPLOAD_DIGITS
 from cluster.errors import RejectedError, UploadLost
 from cluster.ids import check_key
-from cluster.shard.apply.imports import check_size
+from cluster.shard.apply.imports import RETIRED, check_size
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.deployments import prepare_space
-from cluster.tools.transfer.export_file import SPOOL_BYTES, Chunk, Document, Omitted, Summary, line_of, records_of
+from cluster.tools.transfer.export_file import SPOOL_BYTES, Chunk, Document, Omitted, Retired, Summary, line_of, records_of
+from cluster.tools.transfer.exporting import pages_of
 
 UPLOADS_MAX: Final = 10
 """How often the files of a document are uploaded. An upload starts over if its shard's leader changes."""
@@ -56,6 +57,13 @@ async def import_export(
                     chunks.write(line_of(record))
                 elif isinstance(record, Omitted):
                     report.refuse(line, record.key, f"it is missing from the export: {record.reason}")
+                elif isinstance(record, Retired):
+                    try:
+                        check_key(record.key)
+                    except RejectedError as error:
+                        report.refuse(line, record.key, error.message)
+                    else:
+                        await batches.retire(line, record.key)
                 elif isinstance(record, Document):
                     try:
                         document = _convert_record(record)
@@ -65,6 +73,15 @@ async def import_export(
                         await (import_with_files(line, document, chunks) if chunks.tell() else batches.add(line, document))
                     chunks.seek(0)
                     chunks.truncate()
+
+
+async def copy_retired_keys(source: Admin, space: str, target: Admin, to: str, report: Report) -> None:
+    """Retire the retired keys of one cluster's space in a space of another. Raises ClusterError."""
+    async with ImportBatcher(target, to, report, dry_run=False) as batches:
+        async for page in pages_of(source, space):
+            for document in page:
+                if document.state == RETIRED:
+                    await batches.retire(0, document.key)
 
 
 def _convert_record(record: Document) -> Imported:

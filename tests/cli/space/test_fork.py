@@ -19,6 +19,7 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.replay.timeline import end
+from cluster.shard.apply.imports import RETIRED
 from cluster.shard.model.document import decode_record
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.router.echo_backend import Document, EchoStream
@@ -44,6 +45,7 @@ class Node(ScriptedNode):
         self.records: dict[str, bytes] = {}
         self.code: dict[str, list[bytes]] = {}
         _, self.code_hash, self.bundle = poll(0)
+        self.retired: list[str] = []
         self.forks: dict[str, dict[str, Any]] = {}
         self.refusals: dict[str, list[Exception]] = {}
         """What the next forks of a document fail with."""
@@ -79,6 +81,11 @@ class Node(ScriptedNode):
             return {"shard": {"leader": self.name}}
         if method == "InspectDocument":
             return {"exists": True, "record": self.records[name]}
+        if method == "ExportDocuments":
+            return {"documents": [{"key": key, "state": RETIRED} for key in self.retired]}
+        if method == "ImportDocuments":
+            self.retired += [f"{request['space']}/{each['key']}" for each in request["documents"] if each["state"] == RETIRED]
+            return {"results": [{}] * len(request["documents"])}
         assert method == "RestoreDocument"
         if self.refusals.get(name):
             raise self.refusals[name].pop()
@@ -109,11 +116,12 @@ async def test_a_fork_copies_all_documents_with_their_code_and_a_rerun_only_miss
         keys = [f"p{number}" for number in range(20)]
         for key in keys:
             past.put(f"polls/{key}", record)
+        past.retired = ["gone"]
         present.refusals = {"before/p3": [TooLarge("3 MB")], "before/p4": [OutcomeUnknown("?")]}
         command = ("space", "fork", "polls", "before", "--from", directory(past, tmp_path))
         copied = await typed(present, tmp_path, *command, "--json")
         assert (copied.code, copied.json["documents"], copied.json["left_out"]) == (Exit.NO, 20, {"p3": "3 MB"})
-        assert present.code == {"before": [code]}
+        assert (present.code, present.retired) == ({"before": [code]}, ["before/gone"])
         assert present.forks.keys() == {f"before/{key}" for key in keys if key != "p3"}
         fork = present.forks["before/p0"]
         assert (fork["source"], fork["code_hash"], fork["position"]["index"]) == ("polls/p0", code, 3)

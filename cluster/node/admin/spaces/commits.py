@@ -42,16 +42,18 @@ async def admits_previous_release(context: AdminContext) -> bool:
     return context.core.metadata.current.protocol < PROTOCOL_VERSION_MAX
 
 
-async def commit_deployment(context: AdminContext, message: Row, bundle: bytes) -> Row:
-    """Commit a deployment. A large bundle is first logged in chunks.
-
-    Raises InvalidRequest for code in the current format while the cluster admits nodes that cannot run it.
-    """
+async def check_may_deploy(context: AdminContext, bundle: bytes) -> None:
+    """Raise InvalidRequest for code in the current format while the cluster admits nodes that cannot run it."""
     if format_of(bundle) == FORMAT and await admits_previous_release(context):
         raise InvalidRequest(
             "the cluster can still be rolled back to the previous release, which cannot run new code; once all nodes are "
             "upgraded, run: moot node finish-upgrade"
         )
+
+
+async def commit_deployment(context: AdminContext, message: Row, bundle: bytes) -> Row:
+    """Commit a deployment. A large bundle is first logged in chunks. Raises like `check_may_deploy`."""
+    await check_may_deploy(context, bundle)
 
     send = context.system_document.send
     if len(bundle) <= WHOLE_BYTES_MAX or not may_be_chunked(bundle):

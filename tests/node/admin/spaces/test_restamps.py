@@ -186,8 +186,10 @@ async def test_new_code_is_checked_but_not_logged_while_the_previous_release_may
     await cluster.call(
         "DeploySpace", space="note", bundle=bundle.from_source(version(2), name="note").encode(), check_only=True
     )
-    with pytest.raises(InvalidRequest, match="run: moot node finish-upgrade"):
-        await cluster.deploy(version(2))
+    lacks_consent = bundle.from_source(version(2).replace("field.private()", "field.public()"), name="note").encode()
+    for check in ({}, {"check_only": True, "precedes_deployment": True}):
+        with pytest.raises(InvalidRequest, match="run: moot node finish-upgrade"):
+            await cluster.call("DeploySpace", space="note", bundle=lacks_consent, **check)
     with pytest.raises(InvalidRequest, match="finish-upgrade --only-nodes"):
         await cluster.call("FinishUpgrade")
     assert cluster.core.metadata.current == before

@@ -5,13 +5,16 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind
+from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.system import deciders
 from tests.documents.conftest import loaded
-from tests.node.core.alarm_cluster import authored
+from tests.node.core.alarm_cluster import AnyLoader, authored
+from tests.node.core.archiving.store import Store
 from tests.node.core.roles.help_desk import code_of, reason_of
 from tests.node.core.tally import session_id
+from tests.node.restore.restored import restored
 from tests.stored_bundles import stored
 
 RETIRED = "KEY_RETIRED"
@@ -83,10 +86,9 @@ USES = {
 class Teams:
     """A node with the team `acme`."""
 
-    def __init__(self, use=ROLE):
-        self.world, self.client = authored(
-            "teams", code_of("Team", TEAM + use), nodes=1, core=CoreConfig(tombstones_kept_ms=KEPT_MS, history_ms=KEPT_MS)
-        )
+    def __init__(self, use=ROLE, archive=None):
+        core = CoreConfig(tombstones_kept_ms=KEPT_MS, history_ms=KEPT_MS, archive=archive)
+        self.world, self.client = authored("teams", code_of("Team", TEAM + use), nodes=1, core=core)
         self.client.deploy("notes", code_of("Note", TEAM + use))
         assert self.call(Kind.CREATE) == ""
 
@@ -124,6 +126,25 @@ def test_the_key_stays_retired_after_purges_and_a_restart(ending):
     teams.world.run_until(teams.world.settled)
     teams.client = teams.world.client()
     assert [teams.call(Kind.READ), teams.call(Kind.CREATE)] == ["DOCUMENT_DELETED", RETIRED]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("base_every_ms", [300, 3_600_000], ids=["from a base", "from the log"])
+def test_the_key_stays_retired_after_a_restore_from_the_archive(base_every_ms):
+    teams = Teams(archive=ArchiveConfig(every_ms=100, base_every_ms=base_every_ms))
+    store = Store(teams.world)
+    store.run(500)
+    teams.call(Kind.SEND, "leave")
+    store.run(2_000)
+    teams.world = restored(
+        store,
+        cluster_id=b"another",
+        loader=lambda node: AnyLoader(),
+        core=CoreConfig(tombstones_kept_ms=KEPT_MS, history_ms=KEPT_MS),
+    )
+    teams.client = teams.world.client()
+    teams.await_purges()
+    assert teams.call(Kind.CREATE) == RETIRED
 
 
 def test_a_space_that_decides_for_nobody_purges_and_reuses_its_keys():
