@@ -66,7 +66,7 @@ class Ticket(Base, space="tickets"):
         self.append(str(self.check(ctx.sender)))
 
     async def review(self, ctx: Command) -> None:
-        self.check(ctx.sender)
+        _ = self.check(ctx.sender)
         await ctx.sleep(SOON)
 
 """
@@ -81,11 +81,11 @@ def deploy(header, body):
 @pytest.mark.parametrize(
     ("header", "body", "path"),
     [
-        (ALARM, "self.check(ctx.sender)", "ring -> check -> check -> is_agent"),
+        (ALARM, "_ = self.check(ctx.sender)", "ring -> check -> check -> is_agent"),
         (ALARM, "self.append(str(self.is_staffed))", "ring -> is_staffed -> check -> check -> is_agent"),
-        (ALARM, "require(ctx.sender, self)", "ring -> require -> is_agent"),
-        (ALARM, "require(ticket=self, who=ctx.sender)", "ring -> require -> is_agent"),
-        (ALARM, "Base.check(self, ctx.sender)", "ring -> check -> is_agent"),
+        (ALARM, "_ = require(ctx.sender, self)", "ring -> require -> is_agent"),
+        (ALARM, "_ = require(ticket=self, who=ctx.sender)", "ring -> require -> is_agent"),
+        (ALARM, "_ = Base.check(self, ctx.sender)", "ring -> check -> is_agent"),
         (ALARM, "ctx.start(self.review)", "ring -> review -> check -> check -> is_agent"),
         (FLOW, "await ctx.sleep(SOON)\nawait self.review(ctx)", "remind -> review -> check -> check -> is_agent"),
         (
@@ -112,8 +112,8 @@ def test_the_finding_names_the_place_and_the_calls(header, body, path):
         (ALARM, "assert Card().is_agent(ctx.sender)"),
         (ALARM, "self.ring(ctx)"),
         (FLOW, "await self.review(ctx)"),
-        (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nself.check(ctx.sender)"),
-        (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nelse:\n    self.check(ctx.sender)"),
+        (FLOW, "if self.org:\n    await ctx.sleep(SOON)\n_ = self.check(ctx.sender)"),
+        (FLOW, "if self.org:\n    await ctx.sleep(SOON)\nelse:\n    _ = self.check(ctx.sender)"),
     ],
 )
 def test_code_that_needs_no_missing_verdict_is_accepted(header, body):
