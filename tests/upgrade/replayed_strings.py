@@ -31,6 +31,7 @@ SYSTEM_DOCUMENT = (
 HANDLER_RUNTIME = (
     *(f"documents/{package}/**/*.py" for package in ("state", "sandbox", "handlers", "http", "portable", "local_time")),
     "documents/stored_formats/*.py",
+    "documents/guards/*.py",
     "documents/declaration/routes.py",
     "documents/execution/get_requests.py",
 )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.documents.guards.screening import find_guarded, find_in_result
 from cluster.documents.state import Record
 from cluster.documents.state.record_redaction import redactor_of_record
-from cluster.documents.state.values.annotations import PlainJson, json_form
+from cluster.documents.state.values.annotations import JsonWithRows, json_form
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def screened_request(evaluator: Evaluator, request: object, to: Principal) -> ob
     """Return the request of an ask as its recipient may see it. Raises TypeError or ValueError."""
     redactor = redactor_of_record(request) if isinstance(request, Record) else None
     form = json_form(request) if redactor is None else evaluator.redact_result(redactor, request, to)
-    guarded = find_guarded(request.with_rows if isinstance(request, PlainJson) else request)
+    guarded = find_guarded(request.with_rows if isinstance(request, JsonWithRows) else request)
     if guarded is None:
         return form
     return guarded.screen(form, partial(evaluator.passes_in_run, who=to))

@@ -97,13 +97,21 @@ def cause_and_fix(error: Exception) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class PlainJson:
-    """A wrapper for an arbitrary value that is already in JSON form.
-
-    with_rows: the same value with records in place of the objects that stand for stored rows, if it may have any.
-    """
+    """A wrapper for an arbitrary value that is already in JSON form. Replay depends on the steps of traversing its fields."""
 
     value: Any
-    with_rows: Any = None
+
+
+class JsonWithRows(PlainJson):
+    """Such a value, together with a copy that has records in place of the objects that stand for stored rows."""
+
+    __slots__ = ("with_rows",)
+
+    with_rows: Any
+
+    def __init__(self, value: Any, with_rows: Any) -> None:
+        super().__init__(value)
+        object.__setattr__(self, "with_rows", with_rows)
 
 
 def json_form(value: object) -> object:
