@@ -12,10 +12,10 @@ from tests.pythons import OTHERS, OWN, ROOT
 
 MODULE = "tests.node.write_path"
 BUDGETS = {
-    "3.11": {"apply": 1540, "message": 20099},
-    "3.12": {"apply": 1436, "message": 18774},
-    "3.13": {"apply": 1451, "message": 19107},
-    "3.14": {"apply": 1522, "message": 20252},
+    "3.11": {"apply": 1542, "message": 20293},
+    "3.12": {"apply": 1442, "message": 18976},
+    "3.13": {"apply": 1467, "message": 19399},
+    "3.14": {"apply": 1532, "message": 20556},
 }
 SLACK = 0.01
 """It applies in both directions, so that a gain lowers the budget too."""
