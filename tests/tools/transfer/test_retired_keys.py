@@ -18,7 +18,9 @@ from cluster.tools.transfer.export_file import verify
 from cluster.tools.transfer.exporting import export_space, from_own_replicas
 from cluster.tools.transfer.importing import copy_retired_keys, import_export
 from tests.node.core.roles.help_desk import code_of, reason_of
-from tests.node.core.roles.test_retired_keys import RETIRED, ROLE, TEAM
+from tests.node.core.roles.teams import ROLE, TEAM
+
+RETIRED = "KEY_RETIRED"
 
 
 class Cluster:
