@@ -115,7 +115,8 @@ class FieldHider(Observer):
         await self._deploy(3)
         for name in DOCUMENTS:
             self._awaited = f"{'/'.join(name)} to serve again"
-            while (reply := await self._ask(name, Kind.READ)).failure is not None or SECRET in reply.payload:  # noqa: ASYNC110
+            while (reply := await self._ask(name, Kind.READ)).failure is not None or SECRET in reply.payload:
+                self._awaited = f"{'/'.join(name)} to serve again, instead of: {reply.failure or bytes(reply.payload)}"
                 await asyncio.sleep(0.2)
 
     async def _read(self) -> None:

@@ -12,6 +12,7 @@ import typer
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import reading
 from cluster.cli.output import if_json, one_line, out, say, shorten, table
+from cluster.documents.runtime import Code
 from cluster.documents.verdicts import ABSTAINED, Verdict
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import WrongUsage
@@ -33,8 +34,8 @@ Roles = Annotated[
 _VERDICTS: Final = {"yes": True, "no": False}
 _DECIDED: Final = {True: "said yes", False: "said no", ABSTAINED: "abstained", None: "gave no verdict"}
 _OTHER_CAUSES: Final = (
-    "a document abstains if its gate denies the sender, its policy fails, its code does not share the policy with {space} "
-    "or has no such policy, it does not exist, or its space has another owner"
+    "a document abstains if its gate denies a sender whom the policy admits, its policy fails, its code does not share the "
+    "policy with {space} or has no such policy, it does not exist, or its space has another owner"
 )
 
 
@@ -111,13 +112,16 @@ def explain_denials(exported: dict[str, Any]) -> None:
     grid = table(">position", "=time (UTC)", "=who", "what", "ended", "why")
     for denial, row in zip(found, rows, strict=True):
         reasons = [f"{each['policy']} of {each['document']} {_DECIDED[each['verdict']]}" for each in row["verdicts"]]
+        why = "; ".join(reasons) or "the document's own rules"
+        if denial.outcome.code is not Code.DENIED:
+            why = f"the handler, after {why}"
         grid.add(
             str(denial.position),
             moment(row["time_ms"], seconds=True),
             row["sender"],
             one_line(shorten(what_of(denial.row))),
             row["code"],
-            "; ".join(reasons) or "the document's own rules",
+            why,
         )
     if rows:
         out.print(grid)

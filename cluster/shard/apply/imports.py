@@ -4,8 +4,8 @@ Unlike a fork, an import keeps the document's alarms, asks and flows. The index 
 generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a repeated import is
 recognized even after the document has changed.
 
-A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, because the code that asks its
-space may be deployed later.
+A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, and refuses a creation by
+itself, because the code that asks its space may be deployed later.
 
 Invariant: an import never changes a document that exists.
 """
@@ -146,6 +146,7 @@ def run(live: LiveDocument, run: Run) -> Outcome:
         live.epoch = live.next_epoch
         live.index = 0
         live.code_hash = run.command.code_hash
+        live.imported = RETIRED
         return Outcome(Code.OK, b"null")
 
     program = run.program(run.command.code_hash)

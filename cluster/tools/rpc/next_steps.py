@@ -56,7 +56,7 @@ NEXT_STEPS: Final = {
     "INVALID_PAYLOAD": "moot space show NAME lists the parameters of each channel",
     "DOCUMENT_EXISTS": "read it: moot doc read SPACE/KEY",
     "DOCUMENT_DELETED": "moot doc create SPACE/KEY creates the document again, in a new epoch",
-    "KEY_RETIRED": "use another key, or bring the document back: moot space restore SPACE --key KEY --at TIME",
+    "KEY_RETIRED": "use another key; an operator can fill this one with moot space restore --key, or moot doc fork --to",
     "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
     "DOCUMENT_SUSPENDED": "deploy the space again, or roll it back; moot space show lists failed upgrades",

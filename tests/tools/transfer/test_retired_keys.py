@@ -96,6 +96,7 @@ async def test_imported_keys_are_retired_however_late_the_asking_space_arrives()
     assert (tombstone.ended_ms, tombstone.erased_ms) == (0, 0), "nothing purges it"
     target.node.restart()
     target.admin = partial(call_admin, target.node.core, target.ask, None)
+    assert target.call(Kind.CREATE, "deleted") == RETIRED, "no space asks this one yet"
     target.deploy("Note")
     assert retired_in(await target.export()) == ["deleted", "ended"]
     assert [target.call(Kind.CREATE, key) for key in ("deleted", "ended", "erased")] == [RETIRED, RETIRED, ""]
@@ -107,7 +108,10 @@ async def test_the_history_of_an_imported_key_replays_also_after_it_is_used_agai
     await target.take(await with_endings("Team", "Note").export())
     document = DocumentId("teams", "deleted")
     assert replay(target.node.history(document)).differences == []
-    assert target.call(Kind.CREATE, "deleted") == ""
+    successor = Cluster("Team")
+    assert successor.call(Kind.CREATE, "deleted") == ""
+    await target.take(await successor.export())
+    assert target.call(Kind.READ, "deleted") == ""
     assert replay(target.node.history(document)).differences == []
 
 

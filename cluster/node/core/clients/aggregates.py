@@ -206,8 +206,8 @@ class Aggregates:
         if aggregate.has_public_index:
             return True
         raise PermissionDenied(
-            f"only owners and operators of {query.space} may follow this feed; to allow others, add a @read.feed to the "
-            "aggregate. Whoever it admits (every user, with `feed = anyone`) sees every key, and the public fields of every "
+            f"only owners and operators of {query.space} may follow this feed, and those whom the aggregate's @read.feed "
+            "admits. Whoever it admits (every user, with `feed = anyone`) sees every key, and the public fields of every "
             "document's export, regardless of `of`, `scope` and the documents' gates",
             by="feed",
         )

@@ -88,6 +88,13 @@ def test_a_weak_read_of_an_idle_document_shows_the_deployed_view(consistency, at
     assert reply.payload == b'{"pings":0}'
 
 
+def test_an_idle_document_that_meets_a_broken_hook_after_its_fix_goes_on_to_the_fix():
+    world, client = started()
+    deploy(world, HIDDEN, fails=True)
+    deploy(world, HIDDEN.replace("version=2", "version=3"))
+    assert ask(client, Kind.READ).payload == b'{"pings":0}'
+
+
 @pytest.mark.parametrize(("plan", "is_served"), [({}, False), ({"keys": ["other"]}, True)])
 def test_a_follower_without_a_leader_serves_only_documents_that_need_no_upgrade(plan, is_served):
     world, _ = started()
