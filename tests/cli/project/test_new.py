@@ -55,7 +55,7 @@ def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path
     program = BundleLoader().load(from_path(project).encode())
     assert program.schema()["document"] == "MyThing"
     written = "".join(path.read_text() for path in project.rglob("*") if path.suffix in WRITTEN)
-    assert "emplate" not in written
+    assert "emplate" not in written.replace("TemplateLiteral", "")  # a kind of syntax node, in moot-client
 
 
 @pytest.mark.parametrize(

@@ -109,6 +109,7 @@ def test_a_handler_that_checks_a_link_rejects_a_dismissed_agent_in_time() -> Non
 
 @pytest.mark.extended
 def test_the_workload_finds_a_leader_that_does_not_notice_a_lost_source(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LinkFreshness, "suspend", lambda *given, **named: None)
+    for method in ("suspend", "expire"):
+        monkeypatch.setattr(LinkFreshness, method, lambda *given, **named: None)
     with pytest.raises(AssertionError, match="got in after"):
         list(map(run, range(10)))
