@@ -23,6 +23,7 @@ import pytest
 
 import cluster
 from cluster.ids import NodeId
+from cluster.node.admin.node_calls import ADDED
 from cluster.node.membership.cluster_file import load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.replay.verify import replay
@@ -52,6 +53,8 @@ from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
 PEERS = [release.version for release in peer_releases()]
+ANSWERS_OF = {"0.8.0": 7}
+"""The `NodeCall.answers` that the nodes of the previous release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 
@@ -330,4 +333,8 @@ def test_answers_to_nodes_of_a_release_lack_what_their_gateways_would_refuse(rel
     methods = {line.partition("(")[0].rpartition(".")[2] for line in lines if ".AdminService." in line}
     service = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
     answers = {method.name: sorted(gained(method.output_type, known)) for method in service.methods if method.name in methods}
-    assert {method: paths for method, paths in answers.items() if paths} == {}
+    left_out = {
+        method: sorted(path for path, since in fields.items() if since > ANSWERS_OF[release])
+        for method, fields in ADDED.items()
+    }
+    assert {method: paths for method, paths in answers.items() if paths} == left_out, "list new fields in node_calls.ADDED"

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+import msgspec
 import pytest
 
 from cluster.errors import NotLeader, OutcomeUnknown
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import NodeId
-from cluster.node.admin.node_calls import AskNode, call_node, serve_node_calls
+from cluster.node.admin.node_calls import ADDED, ANSWERS, ASK_NODE, AskNode, call_node, serve_node_calls
 
 ALICE = "alice@staff"
 
@@ -50,6 +51,21 @@ def to_n2() -> AskNode:
 async def test_the_response_of_another_node_is_relayed_unchanged() -> None:
     got = await call_node(to_n2(), NodeId("n2"), "InspectDocument", {"hash": b"\x00\xff"}, ALICE)
     assert got == {"method": "InspectDocument", "record": b"\xff\x00", "by": ALICE, "none": None}
+
+
+@pytest.mark.parametrize(
+    ("answers", "known"), [(ANSWERS - 1, False), (ANSWERS, True)], ids=["previous release", "this release"]
+)
+async def test_a_node_gets_no_field_that_its_gateway_would_reject(answers, known, monkeypatch) -> None:
+    async def listed(method, request, principal):
+        return {"authorities": [{"name": "acme", "new": 1}], "count": 1}
+
+    monkeypatch.setitem(ADDED, "ListAccess", {"authorities.new": ANSWERS, "absent.new": ANSWERS})
+    there = Leaders()
+    serve_node_calls(there, listed)  # type: ignore[arg-type]
+    body = msgspec.msgpack.encode({"method": "ListAccess", "request": {}, "principal": ALICE, "answers": answers})
+    response = msgspec.msgpack.decode(await there.handlers[ASK_NODE](body))["response"]
+    assert response == {"authorities": [{"name": "acme", "new": 1} if known else {"name": "acme"}], "count": 1}
 
 
 async def test_the_error_of_another_node_is_relayed_too() -> None:
