@@ -90,7 +90,7 @@ class Parts:
         self.programs = ProgramCache(self.bundles, loader, {SYSTEM_CODE: SystemProgram(loader, self.bundles)})
         self.files, self.usage, self.traces = Files(self.engine), Usage(), Traces(NodeId("n1"))
         self.metadata = MetadataCache(SYSTEM_CODE, self.usage, self.programs.compilations)
-        self.metadata.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),)))
+        self.metadata.absorb(ClusterMetadata(1, None, (Space("tally", TALLY, 1, "operator@moot", 0),), protocol=SEMANTICS))
         self.records = CheckpointStore(self.engine, SHARD)
         generation = self.records.generation
         self.cache = DocumentCache(

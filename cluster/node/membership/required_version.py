@@ -1,7 +1,7 @@
 """Sets the peer version that a cluster requires, as far as that rules out no rollback. The rest is up to `finish-upgrade`.
 
 A new cluster requires this release, and any other comes to require the previous one. Leaders do not wait for that, because
-every peer that they can talk to reads the latest log version. Only the system document's own commands follow the requirement.
+every peer that they can talk to reads the previous release's log version (`ClusterMetadata.log_version`).
 
 Invariant: a replica of the system document never applies a requirement that it does not know, which would make it diverge.
 """

@@ -12,7 +12,6 @@ from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument, decode_head
 from cluster.shard.model.entries import (
-    SEMANTICS,
     SPLIT_MARK,
     Abort,
     ExtendedEntry,
@@ -119,7 +118,8 @@ def isolating_entry(
     # The shard's time must not go backward, and this leader has not applied the latest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
-    return encode_entry(ExtendedEntry(SEMANTICS, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
+    version = replica.services.metadata.log_version
+    return encode_entry(ExtendedEntry(version, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 
 def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: ReadyBuilder) -> None:

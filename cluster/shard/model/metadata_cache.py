@@ -43,6 +43,8 @@ class MetadataCache:
         self._compilations = compilations
 
         self.current = ClusterMetadata()
+        self.log_version = self.current.log_version
+        """`ClusterMetadata.log_version`, cached because every entry needs it."""
         self.settings = SettingsIndex(history_ms)
         self.unlisted = UnlistedCode()
         self.newly_isolated: list[IsolatedCommand] = []
@@ -89,6 +91,7 @@ class MetadataCache:
         self.retiring = frozenset(decider for space, decider in metadata.deciders if self.may_read_exports(decider, space))
 
         self.current = metadata
+        self.log_version = metadata.log_version
         self.unlisted.recovered_ms = metadata.recovered_ms
         self._usage.adopt_balances(metadata.balances)
         self.settings.adopt(metadata.settings)

@@ -10,8 +10,8 @@ from cluster.ids import NodeId, ShardId
 from cluster.raft.config import RaftConfig
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.placement.move import Action
-from cluster.shard.proposals import batcher
 from cluster.shard.storage.engine import Batch, Family
 from tests.node.core.tally import session_id
 from tests.node.core.world import SimulatedNode, World, failure_of, tallies
@@ -336,7 +336,7 @@ def test_listing_pages_through_all_shards() -> None:
 
 
 def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated(monkeypatch) -> None:
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)  # later entries park the document instead of halting the replica
     world, client = tallies(*"abcdef", shards=2)
     routing = world.nodes[NodeId("n1")].core.routing
     shard = routing.shard_of("tally", "a")
@@ -364,7 +364,7 @@ def test_a_suspected_command_halts_only_its_shard_until_it_is_isolated(monkeypat
 @pytest.mark.slow
 def test_halted_replicas_catch_up_a_shorter_log_to_their_halt_position(monkeypatch) -> None:
     """The two replicas with the newest entries are halted and do not campaign. The third cannot win without those entries."""
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)  # later entries park the document instead of halting the replica
     world, _ = tallies("a", shards=1)
     shard = world.nodes[NodeId("n1")].core.routing.shard_of("tally", "a")
     leader = world.leader("a")
@@ -427,7 +427,7 @@ def test_commands_are_batched_while_the_previous_entry_is_in_flight() -> None:
 
 
 def test_a_replica_that_had_passed_an_isolated_command_is_rebuilt_from_one_that_had_not(monkeypatch) -> None:
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)  # later entries park the document instead of halting the replica
     world, client = tallies("a", shards=1)
     ahead = next(node for node in world.nodes.values() if node is not world.leader("a"))
     index = world.leader("a").core.replicas[ShardId(1)].raft.last_index + 1

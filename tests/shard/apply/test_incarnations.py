@@ -10,9 +10,9 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import LogIndex
 from cluster.router.sessions.codec import session_operation
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.proposals import batcher
 from cluster.v1 import documents_pb2 as wire
 from tests.node.core.tally import session_id
 from tests.shard.apply.operations import heal_of, offloaded
@@ -90,7 +90,7 @@ def test_an_erasure_ends_an_incarnation_unless_it_erases_only_the_history() -> N
 
 
 def test_log_version_3_records_no_epoch_of_creation(monkeypatch) -> None:
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)
     parts = with_tally()
     assert run(parts, DELETE, CREATE) == ["", ""]
     assert decode_record(parts.live("a").record()).created_epoch == 0

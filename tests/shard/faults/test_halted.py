@@ -13,7 +13,7 @@ from cluster.shard.faults.isolations import Promise
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.entries import SPLIT_MARK, Abort, Entry, Isolation, decode_entry, encode_entry
+from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Abort, Entry, Isolation, decode_entry, encode_entry
 from tests.shard.stand_ins import with_real
 
 NOT_APPLIED, PROMISED, APPLIED, UNUSABLE = Progress
@@ -92,6 +92,7 @@ def test_an_isolation_has_the_time_of_the_last_command_and_a_new_epoch_only_if_i
     replica = Mock(raft=Stub(last_index=8, entries=lambda first, *_: [Run(first, 2, [log[first]])]))
     live, cause = Stub(epoch=3, next_epoch=4, index=17), Abort("time", "tally.py:7")
 
+    replica.services.metadata.log_version = SEMANTICS
     entry = decode_entry(halted.isolating_entry(replica, live, QUERY, "a bug", unsafe=unsafe, abort=cause))
 
     assert entry.now_ms == now_ms

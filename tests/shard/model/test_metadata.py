@@ -18,7 +18,7 @@ from cluster.shard.map.recoveries import RESTORED_BY, RecoveredShard, Recovery, 
 from cluster.shard.model.cluster_metadata import ClusterMetadata, HeldAlarms, IsolatedCommand
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.deployments import Space
-from cluster.shard.model.entries import SEMANTICS
+from cluster.shard.model.entries import SEMANTICS, SEMANTICS_PREVIOUS
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.settings import ORIGINS_MAX, SETTINGS, SettingsIndex, SpaceSettings, parse
 from cluster.shard.model.usage import Balance, Usage
@@ -35,10 +35,12 @@ def test_each_feature_raises_the_log_version_and_survives_encoding() -> None:
         ({"settings": (SpaceSettings("s", page_spaces=("t",)),)}, 2),
         ({"bundle_format": 3}, 3),
         ({"bundle_format": 3, "protocol": 4}, 4),
+        ({"protocol": SEMANTICS_PREVIOUS}, SEMANTICS_PREVIOUS),
         ({"protocol": SEMANTICS + 1}, SEMANTICS),
     ]:
         metadata = ClusterMetadata(**fields)
         assert metadata.semantics == version
+        assert metadata.log_version == (SEMANTICS if version == SEMANTICS else SEMANTICS_PREVIOUS)
         assert msgspec.msgpack.decode(metadata.encode(), type=ClusterMetadata) == metadata
 
 

@@ -31,7 +31,7 @@ from cluster.shard.archive.names import BaseName, parse_base_name
 from cluster.shard.archive.objects import Upload
 from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import CheckpointHead, decode_head, packs_of
-from cluster.shard.model.entries import SEMANTICS, plain_row
+from cluster.shard.model.entries import plain_row
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.keys import document_of
 
@@ -359,7 +359,7 @@ class BaseWriter:
     def _hand_out(self, base: Base) -> None:
         """Upload the buffered checkpoints as the base's next object."""
         identity = (base.name, base.objects)
-        encode = partial(encode_records, self._cluster, SEMANTICS, *identity, base.records, base.rows)
+        encode = partial(encode_records, self._cluster, self._context.metadata.log_version, *identity, base.records, base.rows)
         base.objects += 1
         base.on_its_way += 1
         base.records = []
@@ -398,7 +398,7 @@ class BaseWriter:
             base.on_its_way = 1
             self._due_ms = math.inf
             files = sorted(set(base.files))
-            encode = partial(encode_end, self._cluster, SEMANTICS, base.name, end, files)
+            encode = partial(encode_end, self._cluster, self._context.metadata.log_version, base.name, end, files)
             self._uploads.add(Upload(base.name.end, encode), partial(self._on_end_stored, base))
             return
 

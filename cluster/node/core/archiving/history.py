@@ -22,7 +22,8 @@ from cluster.shard.archive.erasure_markers import hash_of
 from cluster.shard.archive.history import HistoryName, HistoryPosition, encode_history
 from cluster.shard.archive.names import day_of
 from cluster.shard.archive.objects import Upload
-from cluster.shard.model.entries import SEMANTICS, CommandKind, decode_row, row_time_ms
+from cluster.shard.model.entries import CommandKind, decode_row, row_time_ms
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 
 OBJECT_BYTES: Final = 256 * 1024
@@ -36,7 +37,10 @@ class HistoryShipper:
     on_arrived: called after each upload, so that a deletion that was waiting for the upload is retried.
     """
 
-    def __init__(self, cluster_id: bytes, node: NodeId, boot: int, uploads: Uploads, keep_ms: float) -> None:
+    def __init__(
+        self, metadata: MetadataCache, cluster_id: bytes, node: NodeId, boot: int, uploads: Uploads, keep_ms: float
+    ) -> None:
+        self._metadata = metadata
         self._cluster_id = cluster_id
         self._node = node
         self._boot = boot
@@ -92,7 +96,7 @@ class HistoryShipper:
         name = str(HistoryName(hash_of(cluster, document), rows[0].first, until, day, *writer))
         content = [(row.first_index, row.count, row.body) for row in rows]
         self.waits = True
-        encode = partial(encode_history, cluster, SEMANTICS, name, content)
+        encode = partial(encode_history, cluster, self._metadata.log_version, name, content)
         self._uploads.add(Upload(name, encode), partial(self._on_stored, until))
 
     def _on_stored(self, until: HistoryPosition, now_ms: float) -> None:

@@ -27,7 +27,8 @@ from cluster.shard.archive.names import DAY_MS, log_name
 from cluster.shard.archive.objects import Upload
 from cluster.shard.archive_progress import first_to_ship
 from cluster.shard.faults.isolations import logged_in
-from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, CommandKind, LogCommand, decode_entry
+from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
@@ -91,6 +92,7 @@ class LogShipper:
         self,
         node: NodeId,
         boot: int,
+        metadata: MetadataCache,
         cluster_id: bytes,
         replicas: dict[ShardId, ShardReplica],
         uploads: Uploads,
@@ -103,6 +105,7 @@ class LogShipper:
     ) -> None:
         self._node = node
         self._boot = boot
+        self._metadata = metadata
         self._cluster_id = cluster_id
         self._replicas = replicas
         self._uploads = uploads
@@ -258,7 +261,7 @@ class LogShipper:
         at_ms = max([self._stamp(replica, wall_ms) for replica in replicas], default=wall_ms)  # restores read the newest days
         name = log_name(at_ms, self._node, self._boot, self._number)
         cluster = self._cluster_id.hex()
-        encode = partial(encode_log, cluster, SEMANTICS, pieces)
+        encode = partial(encode_log, cluster, self._metadata.log_version, pieces)
         notes = [*notes_of(cluster, pieces, self._replicas), *[upload_of(cluster, hint) for hint in _abandoned_in(pieces)]]
         stored = partial(
             self._finish_upload, LogObject(name, [part for part, _ in pieces], self._healed, self._began_ms), next_ms

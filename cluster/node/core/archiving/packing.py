@@ -35,7 +35,6 @@ from cluster.shard.archive.packs import Pack, decode_pack, encode_pack
 from cluster.shard.archive_progress import last_before
 from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import RECORD_FORMAT, decode_head, decode_record, waiting_of
-from cluster.shard.model.entries import SEMANTICS
 from cluster.shard.persistence.last_rows import last_row
 from cluster.shard.proposals.cold_storage import ColdStorageQueue, is_used
 from cluster.shard.replica import ShardReplica
@@ -246,7 +245,7 @@ class Packer:
         search.size = 0
         search.pack = name
         search.packed_ms = now_ms
-        upload = Upload(name, partial(encode_pack, self._cluster, SEMANTICS, name, pack))
+        upload = Upload(name, partial(encode_pack, self._cluster, self._context.metadata.log_version, name, pack))
         self._uploads.add(upload, lambda now_ms: self._read_back(search, name, pack))
 
     def _read_back(self, search: _Search, name: str, pack: Pack) -> None:

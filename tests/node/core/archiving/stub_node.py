@@ -258,7 +258,7 @@ class Node:
         self.files, self.bundles = Files(self.engine), {}
         self.replicas = {shard: Replica(shard, self.engine) for shard in shards}
 
-        self.metadata = SimpleNamespace(semantics=SEMANTICS, codes=set(), current=ClusterMetadata(1, SHARD_MAP.state))
+        self.metadata = SimpleNamespace(log_version=SEMANTICS, codes=set(), current=ClusterMetadata(1, SHARD_MAP.state))
         self.routing, self.programs = SimpleNamespace(map=SHARD_MAP), SimpleNamespace(missing=set())
         self.liveness, self.schedule = SimpleNamespace(store_id=b"disk", silent=set()), SimpleNamespace(ready={})
         self.turn = SimpleNamespace(batch=Batch(), send_now=lambda peer, item: self.sent.append((peer, item)))

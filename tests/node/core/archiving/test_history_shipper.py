@@ -16,7 +16,7 @@ LINKED = {"before": b"link", "after": b"link"}
 def start(*rows):
     """Return a node whose documents a and b have rows of two commands, a day apart. A row is its position and its fields."""
     node = Node(1)
-    node.shipper, node.arrived = HistoryShipper(node.cluster_id, "n1", 7, node.uploads, DAY_MS), []
+    node.shipper, node.arrived = HistoryShipper(node.metadata, node.cluster_id, "n1", 7, node.uploads, DAY_MS), []
     node.shipper.on_arrived = node.arrived.append
     for number, (epoch, index, *fields) in enumerate(rows, 1 - len(rows)):
         for key in "ab":

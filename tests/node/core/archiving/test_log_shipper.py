@@ -32,7 +32,7 @@ def start(*shards, object_bytes=1 << 20):
 
     calls = (record, lambda replica, error, now_ms: node.unreadable.append(replica.id))
     limits = (100, object_bytes, lambda *given: node.clocks.stamp(*given), node.codes.issuperset)
-    shipper = LogShipper("n1", 7, node.cluster_id, node.replicas, node.uploads, *calls, *limits)
+    shipper = LogShipper("n1", 7, node.metadata, node.cluster_id, node.replicas, node.uploads, *calls, *limits)
     node.shipper = node.drive(shipper, lambda: shipper.tick(node.now_ms, node.clocks.read_ms(node.now_ms), node.slice()))
     return node, next(iter(node.replicas.values())), shipper
 

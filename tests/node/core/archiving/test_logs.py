@@ -153,6 +153,7 @@ def test_a_part_ends_at_a_discontinuity_in_the_log(change: dict[str, object], sh
     shipper = logs.LogShipper(
         NodeId("n1"),
         1,
+        SimpleNamespace(log_version=SEMANTICS - 1),
         b"",
         {SHARD: replica},
         uploads,
@@ -170,7 +171,7 @@ def test_a_part_ends_at_a_discontinuity_in_the_log(change: dict[str, object], sh
         shipper.tick(0, 0, lambda: True)
     (upload,) = uploads.take()
     assert [(part.first, part.last) for part, _ in decode_log("", upload.encode(), "")] == shipped
-    assert semantics_of(upload.encode()) == SEMANTICS
+    assert semantics_of(upload.encode()) == SEMANTICS - 1
 
 
 def test_a_new_leader_resumes_where_its_predecessor_stopped() -> None:

@@ -6,8 +6,8 @@ from cluster.documents.deploy import bundle
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
 from cluster.shard.apply.runner import CommandRunner
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import CHEAP_STEPS_MAX, ENTRY_STEPS_MAX, CommandKind
-from cluster.shard.proposals import batcher
 from tests.node.core.alarm_cluster import authored
 from tests.stored_bundles import stored
 
@@ -68,7 +68,7 @@ class Stock:
 @pytest.mark.parametrize(("log_version", "format", "runs"), [(6, 6, 2), (6, 3, 2), (6, 2, 4), (5, 5, 4)])
 @pytest.mark.usefixtures("unfinished_upgrade")
 def test_the_limit_applies_to_one_document_and_only_where_all_replicas_agree_on_it(monkeypatch, log_version, format, runs):
-    monkeypatch.setattr(batcher, "SEMANTICS", log_version)
+    monkeypatch.setattr(ClusterMetadata, "log_version", log_version)
     stock = Stock(format=format)
     replies = stock.send([stock.message(number, HALF, key) for number, key in enumerate("aaaab")])
     assert replies == ["OK"] * runs + ["OVERLOADED"] * (4 - runs) + ["OK"]

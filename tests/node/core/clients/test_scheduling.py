@@ -7,7 +7,8 @@ from cluster.documents.meter import Meter
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
 from cluster.shard import read_server
-from cluster.shard.proposals import alarms, batcher
+from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.proposals import alarms
 from cluster.shard.scheduling import read_scheduler
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.clients.calls import view_of
@@ -123,7 +124,7 @@ def test_a_senders_commands_overtake_only_those_for_other_documents(game):
 @pytest.mark.slow
 @pytest.mark.parametrize(("log_version", "runs"), [(4, 8), (5, 1)])
 def test_messages_after_an_exhausted_budget_in_their_entry_are_rejected_for_a_retry(monkeypatch, log_version, runs):
-    monkeypatch.setattr(batcher, "SEMANTICS", log_version)
+    monkeypatch.setattr(ClusterMetadata, "log_version", log_version)
     game = Game(monkeypatch, nodes=3)
     game.send("a", "note", text="first")
     cost = game.leader.core.context.scheduler.cost_of(("game", Kind.SEND.value, "note"))

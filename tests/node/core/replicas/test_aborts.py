@@ -12,7 +12,7 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.apply.aborts import ABORTS_KEPT_MS, ABORTS_TO_FREEZE
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.proposals import batcher
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.node.core.archiving.store import started
 from tests.node.core.replicas.aborting_cluster import SHARD, A, Cluster, replica_of
 from tests.node.core.tally import TallyInstance
@@ -177,7 +177,7 @@ def test_a_split_waits_for_a_parked_document():
 
 
 def test_under_older_rules_the_guard_does_not_interrupt_a_command(monkeypatch):
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)
     cluster = Cluster()
     cluster._spin = lambda node: cluster.runs.update([METER.patience])
     assert cluster.run_away().failure is None

@@ -14,9 +14,9 @@ from cluster.raft.config import RaftConfig
 from cluster.shard.archive.names import BASES
 from cluster.shard.health import HealthEvent
 from cluster.shard.map.hashing import key_hash
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import isolations_in
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
-from cluster.shard.proposals import batcher
 from cluster.shard.reads import items
 from cluster.tools.status.halts import REMEDIES, remedy_of
 from tests.node.core.archiving.identity.archive_checks import until_complete
@@ -327,7 +327,7 @@ def test_a_base_of_the_abandoned_run_is_replaced():
 
 
 def test_an_isolated_creation_leaves_its_key_usable(monkeypatch):
-    monkeypatch.setattr(batcher, "SEMANTICS", 3)  # later entries park the document instead of halting the replica
+    monkeypatch.setattr(ClusterMetadata, "log_version", 3)  # later entries park the document instead of halting the replica
     world, client = tallies("a", shards=1)
     index = replica_of(world.leader("a")).raft.last_index + 1
     for node in world.others():
