@@ -13,6 +13,7 @@ payloads.py             the types of the bytes that replies, deltas and events m
 logs.py                 structured logging, as text or JSON
 queued_output.py        stdout and stderr that never block a service
 command_errors.py       the exit codes and expected failures of `moot` commands
+suggestions.py          builds the `moot` commands that messages suggest
 humanize.py             formats numbers, sizes and durations for display
 durable_files.py        replaces small files atomically and durably
 private_directories.py  keeps data and secrets directories private and out of git

@@ -1,0 +1,54 @@
+"""Builds the `moot` commands that messages, findings and hints suggest.
+
+A suggestion without variable parts is a plain string, such as "moot status". Every other suggestion comes from `moot`, because
+an operator pastes it into a shell, and users choose the keys and names in it.
+
+A suggestion does not select a cluster, since a node cannot know how its caller reached it. The CLI adds its own options when it
+prints the text (`cluster.cli.selection`).
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Final, LiteralString
+
+_UNPRINTABLE: Final = re.compile(r"([\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\udc80-\udcff]+)")
+"""Control characters, bidirectional overrides, and the bytes of a file name that are not UTF-8."""
+
+
+def moot(command: LiteralString, /, *arguments: object, **options: object) -> str:
+    """Return a command line in which each argument and each option's value is one word, whatever it contains.
+
+        moot("doc repair", "chat/a b", thaw=True, reason="TEXT")    moot doc repair 'chat/a b' --thaw --reason TEXT
+
+    An option is a flag if its value is True, is omitted if it is None or False, and is repeated for a list or tuple. Its name
+    may end in an underscore, as in `from_`.
+    """
+    positional = [str(each) for each in arguments]
+    named = [word for name, value in options.items() for word in _option(name, value)]
+    words = [*positional, *named]
+    if any(each.startswith("-") for each in positional):
+        words = [*named, "--", *positional]
+    return " ".join(["moot", *command.split(), *map(quoted, words)])
+
+
+def _option(name: str, value: object) -> list[str]:
+    flag = "--" + name.rstrip("_").replace("_", "-")
+    if value is None or value is False:
+        return []
+    if value is True:
+        return [flag]
+    values = value if isinstance(value, list | tuple) else [value]
+    return [word for each in values for word in (flag, str(each))]
+
+
+def quoted(word: str) -> str:
+    """Quote a word for a POSIX shell. The result is one printable line that cannot be mistaken for a suggestion."""
+    parts = [_escaped(part) if _UNPRINTABLE.match(part) else shlex.quote(part) for part in _UNPRINTABLE.split(word) if part]
+    # The shell drops the two quotes. They keep the CLI from adding its options inside the word.
+    return "".join(parts).replace("moot ", "moot'' ") or "''"
+
+
+def _escaped(characters: str) -> str:
+    return "$'" + "".join(f"\\x{byte:02x}" for byte in characters.encode(errors="surrogateescape")) + "'"
