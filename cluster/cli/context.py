@@ -31,7 +31,10 @@ def add(
         list[str] | None, typer.Option("--address", help="Gateway address of a node, as host:port. Can be repeated.")
     ] = None,
     ca: Annotated[
-        Path | None, typer.Option("--ca", help="CA certificate of the cluster. Default: public CAs.", metavar="FILE")
+        Path | None,
+        typer.Option(
+            "--ca", help="The only CA certificates to trust. Default: those of --from, or else the system's.", metavar="FILE"
+        ),
     ] = None,
     token_command: Annotated[
         str,
@@ -40,9 +43,6 @@ def add(
         ),
     ] = "",
     principal: Annotated[str, typer.Option("--as", help="Principal to use in a plain cluster, as agent@authority.")] = "",
-    cluster_only: Annotated[
-        bool, typer.Option("--cluster-only", help="Trust only the cluster's own CA, not a site's or the system's.")
-    ] = False,
 ) -> None:
     """Save a cluster connection under a name, replacing any context with that name.
 
@@ -66,7 +66,6 @@ def add(
         "" if token_command or from_file is None else from_file.token,
         token_command=token_command,
         principal=principal or (from_file.principal if from_file and not token_command else ""),
-        cluster_only=cluster_only or (from_file is not None and from_file.cluster_only),
     )
     if context.ca and not (context.token or context.token_command):
         raise WrongUsage("a secure cluster requires a token", state="nothing was saved", next_step="--token-command COMMAND")

@@ -24,7 +24,6 @@ from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.client.context_file import Context, check_address
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Token, certificate_of, from_command
-from cluster.client.trust import Trust
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Unreachable, WrongUsage
 from cluster.tools.local.connections import NamedCluster, access_to_local, access_to_node, by_name, principal_of
@@ -63,8 +62,8 @@ def _access_from_context(context: Context, listed: Sequence[str], ca: str) -> Na
             listed or context.addresses, lambda who: {"principal": who or context.principal or principal_of("")}
         )
     token = from_command(context.token_command) if context.token_command else context.token
-    trust = certificate_of(ca) if ca else context.trust
-    return NamedCluster(listed or context.addresses, _by_token(token, trust))
+    trusted = certificate_of(ca) if ca else context.ca
+    return NamedCluster(listed or context.addresses, _by_token(token, trusted))
 
 
 def _access_from_options(listed: Sequence[str], target: Target) -> NamedCluster:
@@ -75,7 +74,7 @@ def _access_from_options(listed: Sequence[str], target: Target) -> NamedCluster:
     return NamedCluster(listed, _by_token(from_command(target.token_command), certificate_of(target.ca) if target.ca else ""))
 
 
-def _by_token(token: Token, ca: str | Trust) -> Callable[[str], Mapping[str, Any]]:
+def _by_token(token: Token, ca: str) -> Callable[[str], Mapping[str, Any]]:
     def proof(who: str) -> Mapping[str, Any]:
         if who:
             raise WrongUsage(

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.client.trust import Trust, cluster_authorities
+from cluster.client.trust import cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
@@ -46,11 +46,10 @@ class Context:
     """The addresses and credentials for connecting to one cluster. The constructor raises ContextInvalid for invalid values.
 
     addresses: the gateway addresses, as `host:port`.
-    ca: the CA certificates (PEM) that verify the gateways; see `Trust`.
+    ca: the CA certificates (PEM) that verify the gateways; empty for the system's trust store.
     token: the client's bearer token.
     token_command: a command that prints a token, as an alternative to `token`.
     principal: the client's identity in a plain cluster. It cannot be combined with a token or a CA certificate.
-    cluster_only: whether to trust only the cluster's own CA, and neither the other CAs in `ca` nor the system's.
     """
 
     addresses: tuple[str, ...]
@@ -58,7 +57,6 @@ class Context:
     token: str = field(default="", repr=False)
     token_command: str = field(default="", kw_only=True)
     principal: str = field(default="", kw_only=True)
-    cluster_only: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         if not self.addresses:
@@ -68,8 +66,6 @@ class Context:
 
         if self.ca:
             check_certificate(self.ca, "ca")
-        if self.cluster_only and not cluster_authorities(self.ca):
-            raise ContextInvalid("cluster_only requires the cluster's own CA certificate in ca", field="cluster_only")
         if self.token and self.token_command:
             raise ContextInvalid("a context cannot have both a token and a token command", field="token_command")
         if self.principal:
@@ -85,13 +81,6 @@ class Context:
         """Whether connections use TLS."""
         return bool(self.ca or self.token or self.token_command)
 
-    @property
-    def trust(self) -> Trust:
-        """The CAs that verify the gateways."""
-        if self.cluster_only:
-            return Trust(cluster_authorities(self.ca))
-        return Trust(self.ca, from_context=True)
-
     def encode(self) -> str:
         """Serialize the context as TOML."""
         lines = [f"format = {FORMAT}", f"addresses = [{', '.join(map(_quote, self.addresses))}]"]
@@ -100,8 +89,6 @@ class Context:
             for name in ("principal", "token_command", "token")
             if (value := str(getattr(self, name)))
         ]
-        if self.cluster_only:
-            lines.append("cluster_only = true")
         if self.ca:
             lines.append(f"ca = '''\n{plain_pem(self.ca)}'''")
         return _HEAD + "\n".join(lines) + "\n"
@@ -148,11 +135,10 @@ class Context:
         try:
             return cls(
                 tuple(address.strip() for address in addresses if address.strip()),
-                _text(values, "ca"),
+                _authorities(values),
                 _text(values, "token"),
                 token_command=_text(values, "token_command"),
                 principal=_text(values, "principal"),
-                cluster_only=_flag(values, "cluster_only"),
             )
         except ContextInvalid as error:
             field = error.details["field"]
@@ -214,6 +200,18 @@ def check_certificate(pem: str, source: str) -> None:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=plain_pem(pem))
     except (ssl.SSLError, ValueError):
         raise ContextInvalid(f"{source} is not a PEM certificate", field="ca") from None
+
+
+def _authorities(values: dict[str, Any]) -> str:
+    """Return the CAs that a file trusts. Release 0.8.0 wrote `cluster_only` to exclude some of those that it lists."""
+    ca = _text(values, "ca")
+    if not _flag(values, "cluster_only"):
+        return ca
+    check_certificate(ca, "ca")
+    own = cluster_authorities(ca)
+    if not own:
+        raise ContextInvalid("cluster_only requires the cluster's own CA certificate in ca", field="cluster_only")
+    return own
 
 
 def _text(values: dict[str, Any], name: str) -> str:

@@ -31,7 +31,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
-from cluster.client.trust import Trust, Verifier
+from cluster.client.trust import tls_context
 from cluster.errors import PASSING, Applied, PermissionDenied, TokenExpired, Unauthenticated, Unavailable
 from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.guests import GUEST_TOKEN, guest_of
@@ -54,7 +54,7 @@ class Credentials:
 
     principal: the identity to claim in a plain cluster.
     token: the token, or token source, for a secure cluster.
-    ca: the CAs that verify the gateways; a string stands for `Trust(ca)`.
+    ca: the CA certificates (PEM) that verify the gateways; empty for the system's trust store.
     server_name: the host name to verify certificates against, if it differs from the host in the address.
 
     Connections use TLS if `token` or `ca` is set. Exactly one of `principal` and `token` must be given, and the principal must
@@ -66,7 +66,7 @@ class Credentials:
         *,
         principal: str = "",
         token: Token | None = None,
-        ca: str | Trust = "",
+        ca: str = "",
         server_name: str = "",
         clock_s: Callable[[], float] = time.time,
     ) -> None:
@@ -75,7 +75,7 @@ class Credentials:
         if token is None and not principal:
             raise ContextInvalid("a client requires a token, or a principal for a plain cluster", field="token")
 
-        self.trust = ca if isinstance(ca, Trust) else Trust(ca)
+        self.ca = ca
         self.server_name = server_name
         self.secure = bool(self.ca) or token is not None
 
@@ -93,11 +93,6 @@ class Credentials:
         elif isinstance(token, str):
             self._metadata = _token_metadata(token)
 
-    @property
-    def ca(self) -> str:
-        """The configured CA certificates (PEM), if any."""
-        return self.trust.ca
-
     def of_user(self, principal: str, token: Token | None) -> Credentials:
         """Return credentials for another user of the same cluster. Raises ContextInvalid if they do not suit the cluster's
         mode.
@@ -112,7 +107,7 @@ class Credentials:
             if isinstance(token, str) and not principal and not self.secure and (guest := _guest_of(token)):
                 return Credentials(principal=guest)
             raise ContextInvalid("a plain cluster does not accept tokens: use acting_as(principal)", field="principal")
-        return Credentials(principal=principal, token=token, ca=self.trust, server_name=self.server_name, clock_s=self._clock_s)
+        return Credentials(principal=principal, token=token, ca=self.ca, server_name=self.server_name, clock_s=self._clock_s)
 
     def as_plain_guest(self) -> Credentials | None:
         """Return the credentials of the same guest for a plain cluster.
@@ -126,11 +121,7 @@ class Credentials:
         """Return the TLS context, or None for plaintext connections."""
         if not self.secure:
             return None
-        return _trusting(self.trust).context
-
-    def note_handshake(self, address: str, connection: ssl.SSLObject) -> None:
-        """See Verifier.note_handshake."""
-        _trusting(self.trust).note_handshake(address, connection)
+        return _trusting(self.ca)
 
     async def metadata(self) -> Metadata:
         """Return the metadata to send with each call. Raises Unavailable if no token is currently available."""
@@ -219,7 +210,7 @@ class DelegatedCredentials(Credentials):
     def __init__(self, own: Credentials, user: str) -> None:
         self._own = own
         self._named = _principal_metadata(user)
-        self.trust = own.trust
+        self.ca = own.ca
         self.server_name = own.server_name
         self.secure = own.secure
 
@@ -250,7 +241,7 @@ def credentials_of(
     addresses: tuple[str, ...],
     principal: str,
     token: Token | None,
-    ca: str | os.PathLike[str] | Trust | None,
+    ca: str | os.PathLike[str] | None,
     context: Context | None,
     server_name: str = "",
 ) -> tuple[tuple[str, ...], Credentials]:
@@ -261,17 +252,10 @@ def credentials_of(
     for address in addresses:
         check_no_url(address)
 
-    if isinstance(ca, Trust):
-        trust = ca
-    elif ca:
-        trust = Trust(certificate_of(ca))
-    else:
-        trust = Trust("")
-
+    trusted = certificate_of(ca) if ca else ""
     if context is not None:
         addresses = addresses or context.addresses
-        if not trust.ca:
-            trust = context.trust
+        trusted = trusted or context.ca
         if token is None and context.token_command:
             token = from_command(context.token_command)
         elif token is None and context.token:
@@ -283,7 +267,7 @@ def credentials_of(
         raise ContextInvalid(
             "a client requires a gateway address or a context: `moot up` writes .moot/context.toml", field="addresses"
         )
-    return addresses, Credentials(principal=principal, token=token, ca=trust, server_name=server_name)
+    return addresses, Credentials(principal=principal, token=token, ca=trusted, server_name=server_name)
 
 
 def certificate_of(ca: str | os.PathLike[str]) -> str:
@@ -325,9 +309,9 @@ def from_command(command: str) -> Callable[[], str]:
 
 
 @functools.lru_cache(maxsize=AUTHORITIES_REMEMBERED_MAX)
-def _trusting(trust: Trust) -> Verifier:
-    """Return a cached verifier. Clients share it, because a TLS context with the system's trust store takes a megabyte."""
-    return Verifier(trust)
+def _trusting(ca: str) -> ssl.SSLContext:
+    """Return a cached TLS context. Clients share it, because one with the system's trust store takes a megabyte."""
+    return tls_context(ca)
 
 
 class Claims(msgspec.Struct, frozen=True):

@@ -20,7 +20,6 @@ from cluster.client.connection.handshake import plain_fallback
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Claims, Credentials, claims_of
-from cluster.client.trust import Trust
 from cluster.errors import ConfigurationInvalid, PermissionDenied, Unauthenticated, Unavailable
 from cluster.foundation.access import Grant, Role
 from cluster.foundation.guests import guest_of
@@ -49,12 +48,6 @@ async def test_a_token_opens_a_session_over_tls(tmp_path: Path) -> None:
                 await client.create("text", "a")
                 assert [key async for key, _ in client.list("text")] == ["a"]
                 await client.delete("text", "a")
-
-
-def test_the_authority_of_a_cluster_is_recognised() -> None:
-    """Handshakes with its gateways are shorter."""
-    ca = Secrets.create().authority.certificate_pem.decode()
-    assert Trust(ca).includes_cluster()
 
 
 async def test_a_certificate_may_have_comments_in_any_language() -> None:

@@ -74,15 +74,16 @@ async def test_a_site_certificate_adds_names_and_takes_none_away(tmp_path: Path,
     files = {"client_certificate": str(tmp_path / "chain"), "client_key": str(tmp_path / "key")}
     async with node_and_router(tmp_path, **files) as (operator, ca, addresses):
         issued = await operator.admin("CreateToken", principal="ann@staff", duration_ms=600_000)
-        token, older = issued.token, tmp_path / "older.toml"
-        Context(addresses, ca, token).save(older)
+        token, context = issued.token, tmp_path / "context.toml"
+        Context(addresses, ca, token).save(context)
         for address in addresses:
+            for name in ("", "localhost"):
+                await add(address, server_name=name, context=context)
             for name in ("", "localhost", "app.site.example"):
-                await add(address, server_name=name, context=older)
-                await add(address, server_name=name, token=token, ca=issued.authority)  # as stock clients use a new context
+                await add(address, server_name=name, token=token, ca=issued.authority)  # as with --trust site
             await add(address, server_name="app.site.example", token=token, ca="")
-            with pytest.raises(HandshakeFailed, match="client_certificate"):  # an explicit CA excludes the system's
-                await add(address, server_name="app.site.example", context=older, ca=ca)
+            with pytest.raises(HandshakeFailed, match="client_certificate"):  # a CA excludes the system's
+                await add(address, server_name="app.site.example", context=context)
 
 
 @needs("curl")

@@ -20,6 +20,7 @@ import msgspec
 from chaos.authored.payloads import decoded
 from cluster.chaos.actor import Call
 from cluster.client.credentials import Credentials
+from cluster.client.trust import trusted_certificates
 from cluster.documents.http.calls import Answer
 from cluster.documents.http.multi_dict import grouped
 from cluster.documents.http.requests import RESPONSE_HEADERS, Request
@@ -78,7 +79,7 @@ class HttpClient:
             connection.connect()
             if self._credentials.secure:
                 name = self._credentials.server_name or connection.host
-                trusted = ssl.create_default_context(cadata=self._credentials.trust.bundle() or None)
+                trusted = ssl.create_default_context(cadata=trusted_certificates(self._credentials.ca) or None)
                 connection.sock = trusted.wrap_socket(connection.sock, server_hostname=name)
                 headers = {**headers, "host": name}
             query = f"?{urlencode(grouped(request.query), doseq=True)}" if request.query else ""

@@ -206,6 +206,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     """Write the context file for applications, unless the existing one has the current certificate and a long-lived token."""
     from cluster.client.context_file import Context, ContextInvalid
     from cluster.client.credentials import claims_of
+    from cluster.client.trust import cluster_authorities
     from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 
     who = principal_of("")
@@ -222,7 +223,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
         pass
     await client.admin("AddAuthority", name=Principal.parse(who).authority, reason="moot up --secure")
     response: Any = await client.admin("CreateToken", principal=who, duration_ms=CONTEXT_VALID_S * 1000)
-    Context(addresses, response.authority, response.token).save(local.context_path)
+    Context(addresses, cluster_authorities(response.authority), response.token).save(local.context_path)
 
 
 def _pages(local: LocalCluster, node: LocalNode) -> str:

@@ -24,6 +24,7 @@ from cluster.cli.project.worker_processes import LOOK_S, Supervisor
 from cluster.cli.standard_streams import outlive_hangups
 from cluster.client import Client
 from cluster.client.credentials import Credentials, claims_of
+from cluster.client.trust import trusted_certificates
 from cluster.client.worker_runner import WorkerPool
 from cluster.documents.deploy.project import is_project, space_paths
 from cluster.documents.typescript.building import build
@@ -317,7 +318,7 @@ async def _access(access: NamedCluster, principal: str) -> dict[str, Any]:
     options = {
         "url": [f"{'https' if credentials.secure else 'http'}://{address}" for address in access.addresses],
         "token": token,
-        "ca": credentials.secure and credentials.trust.bundle(),
+        "ca": credentials.secure and trusted_certificates(credentials.ca),
         "serverName": credentials.server_name,
         "actingAs": may_delegate and await _subject(token) not in ("", principal) and principal,
     }

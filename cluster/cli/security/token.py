@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -12,10 +13,19 @@ from cluster.cli.durations import length_ms
 from cluster.cli.output import Reason, changing, command, if_json, note, say
 from cluster.cli.space.commands import checked_space
 from cluster.client.context_file import Context, check_address
+from cluster.client.trust import cluster_authorities
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import moment
 
 SUFFIX: Final = ".toml"
+
+
+class Trust(StrEnum):
+    """The CAs that a new context trusts."""
+
+    CLUSTER = "cluster"
+    SITE = "site"
+    SYSTEM = "system"
 
 
 @command
@@ -52,10 +62,14 @@ def create(
             metavar="HOST:PORT",
         ),
     ] = None,
-    cluster_only: Annotated[
-        bool,
-        typer.Option("--cluster-only", help="Make the context trust only the cluster's own CA, not a site's or the system's."),
-    ] = False,
+    trust: Annotated[
+        Trust,
+        typer.Option(
+            "--trust",
+            help="CAs that the context trusts: only the cluster's, also the root of the node's client_certificate (site), or "
+            "only the client's trust store (system), as for a proxy that terminates TLS.",
+        ),
+    ] = Trust.CLUSTER,
 ) -> None:
     """Create a bearer token for a user. Anyone who has it can act as that user until it expires.
 
@@ -77,8 +91,8 @@ def create(
         )
     if gateways and context is None:
         raise WrongUsage("--gateway requires --context FILE.toml", state="nothing was sent")
-    if cluster_only and context is None:
-        raise WrongUsage("--cluster-only requires --context FILE.toml", state="nothing was sent")
+    if trust is not Trust.CLUSTER and context is None:
+        raise WrongUsage("--trust requires --context FILE.toml", state="nothing was sent")
     for address in gateways or ():
         check_address(address)
 
@@ -94,14 +108,36 @@ def create(
         return
 
     addresses = tuple(dict.fromkeys(gateways or answer.gateway_addresses))  # members may all advertise one load balancer
+    ca = _select_authorities(answer.authority, trust)
     try:
-        Context(addresses, answer.authority, answer.token, cluster_only=cluster_only).save(context)
+        Context(addresses, ca, answer.token).save(context)
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
 
     if_json(row | {"context": str(context)})
     say(f"{context} authenticates {principal}, {until}")
     say("send it over a secure channel", "dim")
+    if trust is Trust.CLUSTER and _has_site_root(answer.authority):
+        note("it trusts only the cluster's CA; if your client_certificate covers its addresses, add --trust site")
+
+
+def _select_authorities(offered: str, trust: Trust) -> str:
+    """Return the `ca` of a context, given the CA certificates that the node offers. Raises CommandFailed."""
+    if trust is Trust.SYSTEM:
+        return ""
+    if trust is Trust.CLUSTER:
+        return cluster_authorities(offered)
+    if not _has_site_root(offered):
+        raise WrongUsage(
+            "the node has no client_certificate, or does not know its root",
+            state="nothing was written",
+            next_step="add the root to the node's chain file, or use --trust system",
+        )
+    return offered
+
+
+def _has_site_root(offered: str) -> bool:
+    return cluster_authorities(offered) != offered
 
 
 @changing("moot access changes")

@@ -74,7 +74,7 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
     proxy = proxy_for(address, os.environ)
     return Http2Channel(
         address,
-        Dialer(address, credentials.tls(), credentials.server_name or host, proxy, on_handshake=credentials.note_handshake),
+        Dialer(address, credentials.tls(), credentials.server_name or host, proxy),
         scheme="https" if credentials.secure else "http",
         authority=credentials.server_name or (host if is_local else address),
         limits=limits,

@@ -77,7 +77,7 @@ async def _trouble_with(address: str, credentials: Credentials, error: object) -
         )
 
     if error is None:
-        error = await _shake(address, credentials.server_name, tls_context(credentials.trust))
+        error = await _shake(address, credentials.server_name, tls_context(credentials.ca))
     if isinstance(error, ssl.SSLCertVerificationError):
         return await _certificate_error(address, credentials, error)
     if isinstance(error, ssl.SSLError) and error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
@@ -97,7 +97,7 @@ async def _certificate_error(address: str, credentials: Credentials, error: ssl.
 
     if error.verify_code in _WRONG_NAME:
         host = credentials.server_name or split_address(address)[0]
-        certificate = await _shake(address, host, tls_context(credentials.trust, names=False))
+        certificate = await _shake(address, host, tls_context(credentials.ca, names=False))
         names = (
             []
             if isinstance(certificate, OSError)
@@ -113,9 +113,9 @@ async def _certificate_error(address: str, credentials: Credentials, error: ssl.
 
     if credentials.ca:
         problem = (
-            "was not signed by the configured CA, which may belong to another cluster or have been rotated; if the node has a "
-            "client_certificate for this address, trust that certificate's CA, or use another address in a context with "
-            "cluster_only"
+            "was not signed by the configured CA, which may belong to another cluster or have been rotated; if your own TLS "
+            "proxy or client_certificate answers there, pass its root certificate as `ca` or --ca, or have the context issued "
+            "with --trust site or --trust system"
         )
     else:
         problem = "was signed by an unknown CA: configure the client with the cluster's CA certificate"

@@ -191,12 +191,12 @@ async def test_a_context_can_name_a_load_balancer(node: ScriptedNode, tmp_path: 
     assert Context.load(tmp_path / "alice.toml").addresses == ("moot.example:443",)
 
 
-async def test_a_context_can_trust_only_its_cluster(node: ScriptedNode, tmp_path: Path) -> None:
+async def test_trust_in_a_site_needs_a_context_and_a_known_root(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["CreateToken"] = [TOKEN]
-    asked = ("token", "create", "alice@staff", "--ttl", "1h", "--cluster-only")
+    asked = ("token", "create", "alice@staff", "--ttl", "1h", "--trust", "site")
     assert (await typed(node, tmp_path, *asked)).code == Exit.USAGE
-    assert (await typed(node, tmp_path, *asked, "--context", "alice.toml")).code == Exit.DONE
-    assert not Context.load(tmp_path / "alice.toml").trust.includes_system()
+    assert "--trust system" in (await typed(node, tmp_path, *asked, "--context", "alice.toml")).err
+    assert not (tmp_path / "alice.toml").exists()
 
 
 async def test_roles_are_entered_as_they_are_listed(node: ScriptedNode, tmp_path: Path) -> None:

@@ -15,8 +15,6 @@ import uvloop
 
 from cluster.foundation.http2.client import dialling
 from cluster.foundation.http2.client.dialling import Dialer, Proxy, reason_of, split_address
-from cluster.foundation.security.certificates import CertificateAuthority
-from cluster.foundation.security.tls import gateway_context
 
 HOST = "127.0.0.1"
 
@@ -226,21 +224,6 @@ async def test_the_lookup_the_connection_and_the_handshake_each_count_as_progres
         steps.append(progress.stepped_s >= began_s)
 
     monkeypatch.setattr(dialling.DialProgress, "note_step", record)
-    handshakes = []
     async with server(saying(b"hello")) as port:
-        assert await heard(Dialer(f"{HOST}:{port}", on_handshake=lambda *made: handshakes.append(made))) == b"hello"
+        assert await heard(Dialer(f"{HOST}:{port}")) == b"hello"
     assert steps == [True] * 3
-    assert handshakes == [], "a plaintext connection has no certificate to report"
-
-
-async def test_a_tls_handshake_is_reported_with_its_address() -> None:
-    authority = CertificateAuthority.create()
-    trust = ssl.create_default_context(cadata=authority.certificate_pem.decode())
-    trust.set_alpn_protocols(["h2"])
-    tls = gateway_context(authority.sign_gateway("c1", "n1", ["localhost"]))
-    handshakes = []
-
-    async with await asyncio.start_server(saying(b"hello"), HOST, 0, ssl=tls) as listening:
-        address = f"{HOST}:{listening.sockets[0].getsockname()[1]}"
-        await heard(Dialer(address, trust, "localhost", on_handshake=lambda at, _: handshakes.append(at)))
-    assert handshakes == [address]
