@@ -1,7 +1,6 @@
 """Decides which cells of a CSV file stand for a missing value, in the two passes that `conventions` describes.
 
-Invariant: a cell that could be text or a missing value is read as the file proves. Without proof, its declared type decides,
-and a note names the doubt.
+Invariant: a null marker that could also be text is read as the file proves. Without proof, its row is refused.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ NULL_MARKERS: Final = ("NULL", "\\N", "NA")
 class TypedCell(NamedTuple):
     """A cell, and what its declared type allows.
 
-    text: stripped of spaces, unless the type is a string.
+    text: stripped of spaces, unless the type is a string and the cell is not a null marker.
     could_be_text: whether the type is a string, or has the cell's null marker as a value, like an Enum with the member `NA`.
     """
 
@@ -31,6 +30,11 @@ class TypedCell(NamedTuple):
         """Whether the type allows None, and does not declare the text as a member."""
         return self.is_optional and not self.is_enum
 
+    @property
+    def is_required_member(self) -> bool:
+        """Whether the type declares the text as a member, and does not allow None."""
+        return self.is_enum and not self.is_optional
+
 
 class Nulls:
     """The way in which one file writes a missing value.
@@ -44,6 +48,7 @@ class Nulls:
         self._likely: set[str] = set()  # unproven markers, which apply only where the type favors None
         self._evidence: dict[str, str] = {}  # the first of each marker, and the first empty cell, that cannot be text
         self._markers_in_text: dict[TypedCell, str] = {}
+        self._ambiguous: set[TypedCell] = set()
         self._blanks: dict[TypedCell, str] = {}
         self._has_bare_text = self._has_bare_cell = self._has_bare_empty = self._has_quoted_non_text = False
         self._empty_quotes_are_text = given is not None
@@ -58,14 +63,16 @@ class Nulls:
             if not text or text in NULL_MARKERS:
                 self._evidence.setdefault(text, sample)
         elif text in NULL_MARKERS:
-            self._markers_in_text.setdefault(cell._replace(text=text), sample)
+            self._markers_in_text.setdefault(cell, sample)
         else:
             self._has_bare_text |= not cell.is_quoted
             if not text and cell.is_optional:
                 self._blanks.setdefault(cell._replace(text=cell.text[:1]), sample)
 
     def is_marker(self, cell: TypedCell) -> bool:
-        """Whether a cell is a null marker."""
+        """Whether a cell is a null marker. Raises ValueError in the second pass if the cell remains ambiguous."""
+        if cell in self._ambiguous:
+            raise ValueError(f"{cell.text} is ambiguous; use --null '{cell.text}' for a missing value, or --null '' for text")
         if not cell.could_be_text:
             return cell.text in self._markers or (self._given is None and cell.text in NULL_MARKERS)
         is_known = cell.text in self._markers or (cell.text in self._likely and cell.favors_none)
@@ -99,8 +106,10 @@ class Nulls:
 
         for cell, sample in suspects.items():
             if not self.is_marker(cell):
-                if cell.is_optional or quotes_all_text:
-                    note(f"{sample} is read as text; use --null '{cell.text}' if it is a missing value")
+                if quotes_all_text or not (self._markers or cell.is_required_member):
+                    self._ambiguous.add(cell)
+                elif not cell.is_required_member:
+                    note(f"{sample} is read as text, because the file writes a missing value differently")
             elif cell.text not in self._evidence:
                 note(f"{sample} is read as a missing value; use --null '' if it is text")
             elif not quotes_all_text:

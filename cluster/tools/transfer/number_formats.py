@@ -33,7 +33,7 @@ def may_be_rounded(text: str) -> bool:
     return "e" in text.lower() and not re.fullmatch(r"-?\d(\.\d{1,3})?e\+(0\d|1[0-4])", text)
 
 
-def number(text: str, separator: Convention, sample: str, customary: str) -> Decimal:
+def number(text: str, separator: Convention, sample: str) -> Decimal:
     """Read a number with all its digits. See `Convention.choose` for the other arguments. Raises ValueError."""
     plain = text.translate(_TO_ASCII)
     if len(symbol := currency_of(plain)) == 1:
@@ -55,4 +55,4 @@ def number(text: str, separator: Convention, sample: str, customary: str) -> Dec
             readings[each] = Decimal(digits)
     if not readings:
         raise ValueError(f"expected a number, got {text[:40]!r}")
-    return separator.choose(readings, sample, customary if customary in plain and not symbol else "")
+    return separator.choose(readings, sample)

@@ -153,7 +153,7 @@ class _Source:
             unix_time=options.unix_time,
             years_from=options.years_from,
         )
-        self._values = ValueConverter(self._conventions, self.header.delimiter if self.header else "")
+        self._values = ValueConverter(self._conventions)
 
     def _check_header(self, header: CsvHeader, mapped: Collection[str]) -> None:
         if self._key and header.columns.count(self._key) > 1:

@@ -57,14 +57,10 @@ class Omitted(enum.Enum):
 
 
 class ValueConverter:
-    """Converts the values of one file, and thereby collects the evidence for its conventions.
+    """Converts the values of one file, and thereby collects the evidence for its conventions."""
 
-    delimiter: the delimiter of a CSV file, or empty.
-    """
-
-    def __init__(self, conventions: Conventions, delimiter: str) -> None:
+    def __init__(self, conventions: Conventions) -> None:
         self._conventions = conventions
-        self._delimiter = delimiter
         self._currencies: dict[str, str] = {}
         self._location = ""
 
@@ -84,9 +80,8 @@ class ValueConverter:
         is_text = isinstance(kind, _TEXTS)
         could_be_text = is_text or (text in NULL_MARKERS and accepts(kind, text))
 
-        typed = TypedCell(
-            cell.text if is_text else text, cell.is_quoted, is_optional, isinstance(kind, EnumType), could_be_text
-        )
+        spelling = cell.text if is_text and text not in NULL_MARKERS else text
+        typed = TypedCell(spelling, cell.is_quoted, is_optional, isinstance(kind, EnumType), could_be_text)
         nulls.observe(typed, self._sample(typed.text))
         is_null = nulls.is_marker(typed)
 
@@ -105,13 +100,10 @@ class ValueConverter:
         return None
 
     def _number(self, column: str, kind: StateType, text: str) -> Any:
-        is_integer = isinstance(kind, _INTEGERS)
-        # Programs write commas between cells and a decimal point. They may write an integer as 1.000, but not as 1.250.
-        customary = "." if self._delimiter == "," and (not is_integer or ".000" in text) else ""
-        value = number(text, self._conventions.decimal, self._sample(text), customary)
+        value = number(text, self._conventions.decimal, self._sample(text))
         if (symbol := currency_of(text)) and symbol != (first := self._currencies.setdefault(column, symbol)):
             raise ValueError(f"{text!r} is in another currency than the amounts above it, which are in {first}")
-        if not is_integer:
+        if not isinstance(kind, _INTEGERS):
             return self._json(kind, value)
         if value != int(value) or may_be_rounded(text):
             raise ValueError(f"expected an integer with all its digits, got {text[:40]!r}")

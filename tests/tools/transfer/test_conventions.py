@@ -71,7 +71,7 @@ async def stored(text, column, **options):
     ("column", "cells", "options", "values"),
     [
         ("price", ["1.250", "19.90"], {}, ["1.250", "19.90"]),
-        ("price", ["1.250"], {}, ["1.250"]),
+        ("price", ["1.250"], {"decimal": "."}, ["1.250"]),
         ("price", ["1.250", "12,50"], {}, ["1250", "12.50"]),
         ("price", ["1,250", "1,234,567"], {}, ["1250", "1234567"]),
         ("price", ["2.5", "3,5", "1 234,567", "1\u2019234.5"], {}, ["2.5", "3.5", "1234.567", "1234.5"]),
@@ -102,9 +102,9 @@ async def stored(text, column, **options):
         ("photo", ["\\x68690a", "aGkK", "b'hi\\n'"], {}, [b"hi\n"] * 3),
         ("tags", ['{1,"b \\"c\\"",NULL,"NULL"}', "['1', 'b \"c\"', None, 'NULL']"], {}, [["1", 'b "c"', None, "NULL"]] * 2),
         ("grid", ["{{1.250,2},{}}", "[[1.250, 2], []]"], {}, [[["1.250", "2"], []]] * 2),
-        ("name", ["NA", "NULL", "\\N", " 007"], {}, ["NA", "NULL", "\\N", " 007"]),
+        ("name", ["NA", "NULL", "\\N", " 007"], {"null": ""}, ["NA", "NULL", "\\N", " 007"]),
         ("note", ["\\N", "NA", ""], {}, [None, "NA", ""]),
-        ("note", ["NA", "NULL"], {"null": "NULL"}, ["NA", None]),
+        ("note", ["NA", "NULL", "NULL "], {"null": "NULL"}, ["NA", None, None]),
         ("note", ["NA", ""], {"null": ""}, ["NA", None]),
     ],
 )
@@ -149,7 +149,6 @@ async def test_a_json_value_is_read_by_its_type(column, given, value):
         ('"key","note","count"\n"a","NULL","NULL"\n', [None]),
         ('"","key","note"\n"1","a",NA\n"2","b","NA"\n"3","c",""\n', [None, "NA", ""]),
         ('key,note,count\na,NULL,NULL\nb,"NULL",1\nc,,1\nd,NA,1\n', [None, "NULL", "", "NA"]),
-        ("key,note,count\na,NA,\nb,,1\n", ["NA", None]),
     ],
 )
 async def test_a_missing_value_differs_from_text(text, notes):
@@ -162,7 +161,15 @@ async def test_a_missing_value_differs_from_text(text, notes):
         ("price", "1,234", ["1"] * 300, {}, "--decimal . or --decimal ,"),
         ("price", "1,234", ["2.5", "3,5"], {}, "--decimal"),
         ("price", "1.234 €", ["1"], {}, "--decimal"),
+        ("price", "1.234", ["1"], {}, "--decimal . or --decimal ,"),
+        ("price", "1.234", ["2.5", "3,5"], {}, "--decimal"),
+        ("ratio", "1.234", ["1"], {}, "--decimal"),
         ("count", "1.250", ["1"], {}, "--decimal"),
+        ("count", "12.000", ["1"], {}, "--decimal"),
+        ("name", "NULL", ["Ann"], {}, "--null 'NULL' for a missing value, or --null '' for text"),
+        ("name", "\\N", ["Ann"], {}, "--null"),
+        ("note", "NULL", ["x", ""], {}, "--null 'NULL'"),
+        ("note", "NA ", ["x"], {}, "--null 'NA'"),
         ("day", "1/2/2030", ["2030-01-31"], {}, "--date-order dmy or --date-order mdy"),
         ("day", "1/2/2030", ["1/31/2030", "31/1/2030"], {}, "--date-order"),
         ("day", "15/07/18", ["7/15/18"], FROM_1950, "--date-order dmy or --date-order ymd"),
@@ -182,11 +189,8 @@ async def test_an_ambiguous_value_refuses_only_its_row(column, doubtful, clear, 
 @pytest.mark.parametrize(
     ("text", "note"),
     [
-        (table("count", "12.000"), "line 2: count: '12.000' is read as if the decimal separator is '.'; use --decimal"),
-        (table("price", "1.234", "2.5", "3,5"), "line 2: price: '1.234' is read as if the decimal separator is '.'"),
         (table("day", "1.2.2030"), "line 2: day: '1.2.2030' is read as if the date order is 'dmy'"),
-        (table("note", "x", "NA", "NA"), "line 3: note: 'NA' is read as text; use --null 'NA'"),
-        ('"key","note","count"\n"a","NULL","1"\n', "line 2: note: 'NULL' is read as text; use --null 'NULL'"),
+        ("key,note,count\na,NA,NULL\nb,NA,1\n", "line 2: note: 'NA' is read as text, because the file writes"),
     ],
 )
 async def test_one_note_names_an_assumption(text, note):
@@ -225,6 +229,9 @@ async def test_a_broken_file_is_refused_before_anything_is_written(text, advice)
         (table("day", "30-Jan-31"), FROM_1950 | {"date_order": "ymd"}, "expected a valid date"),
         (table("day", "Jan 2030"), {}, "expected a valid date"),
         (table("day", "31/1/2030"), {"date_order": "mdy"}, "expected a valid date"),
+        ('"key","name","count"\n"a",NA,1\n"b","Oslo",2\n', {}, "--null 'NA'"),
+        ('"key","note","count"\n"a","NULL","1"\n', {}, "--null 'NULL'"),
+        ("key,note,count\na,NA,\nb,,1\n", {}, "--null 'NA'"),
         (table("price", "$1", "€1"), {}, "another currency"),
         (table("price", "1$2"), {}, "expected a number"),
         (table("price", "12,50"), {"decimal": "."}, "expected a number"),
@@ -349,7 +356,6 @@ async def test_a_refused_record_is_named_by_its_line():
 @pytest.mark.parametrize(
     ("text", "column", "default", "advised"),
     [
-        ('"key","name","count"\n"a",NA,1\n"b","Oslo",2\n', "name", ["NA", "Oslo"], ["unnamed", "Oslo"]),
         ('"key","note","count"\n"a","",1\n"b","Jr",2\n', "note", [None, "Jr"], ["", "Jr"]),
         ("key,note,count\na, ,1\nb,,2\n", "note", [None, None], [" ", None]),
         ("key,note,count\na, ,NA\nb,NA,\n", "note", [None, None], [" ", None]),

@@ -96,19 +96,19 @@ def psql():
 
 
 @pytest.mark.parametrize(
-    "query",
+    ("query", "null"),
     [
-        "COPY orders TO STDOUT (FORMAT csv, HEADER)",
-        "COPY orders TO STDOUT (FORMAT csv, HEADER, NULL 'NULL')",
-        "COPY orders TO STDOUT (FORMAT csv, HEADER, FORCE_QUOTE *)",
-        "SELECT row_to_json(orders) FROM orders",
-        "SELECT json_agg(orders) FROM orders",
+        ("COPY orders TO STDOUT (FORMAT csv, HEADER)", ""),  # only the option shows that NA is text
+        ("COPY orders TO STDOUT (FORMAT csv, HEADER, NULL 'NULL')", None),
+        ("COPY orders TO STDOUT (FORMAT csv, HEADER, FORCE_QUOTE *)", None),
+        ("SELECT row_to_json(orders) FROM orders", None),
+        ("SELECT json_agg(orders) FROM orders", None),
     ],
 )
-async def test_postgresql(psql, query):
+async def test_postgresql(psql, query, null):
     edges = {"note": "", "units": 2**63 - 1, "price": "1.000000000000000001"}
     orders = {"full": FULL, "empty": EMPTY, "edges": EMPTY | edges, "na": EMPTY | {"note": "NA", "units": 0, "price": "0"}}
-    assert await import_file(BUNDLE, psql(query), zone=BERLIN) == (orders, [])
+    assert await import_file(BUNDLE, psql(query), zone=BERLIN, null=null) == (orders, [])
 
 
 async def test_pandas():
