@@ -11,6 +11,7 @@ durations.py         durations, such as 30m
 standard_streams.py  handles closed standard streams and unencodable text
 target_cluster.py    resolves a command's cluster and credentials
 target_options.py    the shared options that select a cluster
+selection.py         adds those options to suggested commands
 cluster_calls.py     `Cluster`, through which a command calls its cluster
 finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options

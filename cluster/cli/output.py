@@ -11,6 +11,9 @@ A command emits its result in both forms, and only the requested one is printed:
     say(f"{name} is deleted")
 
 With --json, everything written to `out` is dropped. Use `wants_json` to skip work that only one form needs.
+
+Users' text stays text: control characters are escaped, and each call prints one line, with any further lines indented.
+Failures, hints and `suggest` add the options that select the cluster to the commands that they suggest.
 """
 
 from __future__ import annotations
@@ -32,8 +35,9 @@ from rich.json import JSON
 from rich.segment import Segment
 from rich.text import Text
 
-from cluster.cli.tables import AdaptiveTable, visible
-from cluster.cli.target_options import add_target_options, keyword
+from cluster.cli.selection import selecting, with_selection
+from cluster.cli.tables import AdaptiveTable, indented, visible
+from cluster.cli.target_options import Folder, Target, add_target_options, keyword
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -46,7 +50,8 @@ from cluster.errors import (
 )
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
 from cluster.foundation.humanize import moment
-from cluster.tools.rpc.next_steps import Unreached, next_step
+from cluster.foundation.suggestions import command_line
+from cluster.tools.rpc.next_steps import Unreached, next_step, with_names
 
 WIDTH_MAX: Final = 10_000
 COLOURED_MAX: Final = 50_000
@@ -96,7 +101,12 @@ class _Output(Console):
             for lines in objects[0].lines(self.width):
                 self.file.write(visible(lines))
             return
-        super().print(*objects, **options)
+        super().print(*[indented(each) if isinstance(each, str | Text) else each for each in objects], **options)
+
+    def lines(self, text: str, style: str = "") -> None:
+        """Print unwrapped lines without indenting them. The line breaks must not come from a user's text."""
+        for line in text.split("\n"):
+            self.print(line, style=style, soft_wrap=True)
 
     def on_broken_pipe(self) -> None:
         """Raise BrokenPipeError. The base class would exit with code 1."""
@@ -179,14 +189,17 @@ def failure_of(error: ClusterError) -> CommandFailed:
 
 def report(failed: CommandFailed, as_json: bool) -> None:
     """Print a failure: as text to stderr, or as JSON to stdout."""
+    is_refusal = failed.reason == HandlerRefused.reason
+    what = failed.what if is_refusal else with_selection(failed.what)
+    step = with_selection(failed.next_step)
     if as_json:
         print_json(
             {
                 "error": {
                     "reason": failed.reason,
-                    "message": failed.what,
+                    "message": what,
                     "state": failed.state,
-                    "next": failed.next_step,
+                    "next": step,
                     "exit_code": int(failed.code),
                     "details": failed.details,
                 }
@@ -194,17 +207,16 @@ def report(failed: CommandFailed, as_json: bool) -> None:
         )
         return
 
-    err.print(styled("error:", "bold red"), end=" ")
-    refusal = failed.details.get("name", "") if failed.reason == HandlerRefused.reason else ""
-    named = refusal and refusal != failed.what
-    err.print(f"{refusal}: {failed.what}" if named else failed.what, soft_wrap=True)
+    refusal = failed.details.get("name", "") if is_refusal else ""
+    if refusal and refusal != what:
+        what = f"{refusal}: {what}"
+    err.print(styled("error:", "bold red") + f" {what}", soft_wrap=True)
 
     error_id = failed.details.get("error_id")
-    facts = [("reason", failed.reason), ("error id", error_id), ("state", failed.state), ("next", failed.next_step)]
+    facts = [("reason", failed.reason), ("error id", error_id), ("state", failed.state), ("next", step)]
     for name, text in facts:
         if text and text != "FAILED":
-            err.print(styled(f"  {name:<8}", "dim"), end=" ")
-            err.print(text, soft_wrap=True)
+            err.print(styled(f"  {name:<8}", "dim") + f" {text}", soft_wrap=True)
 
 
 def changing(look: str) -> Callable[[Command], Callable[..., None]]:
@@ -229,35 +241,15 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
     signature = inspect.signature(function, eval_str=True)
     added = [keyword("as_json", AsJson, False)] if has_json and "as_json" not in signature.parameters else []
 
+    is_local = "folder" in signature.parameters and signature.parameters["folder"].annotation == Folder
+
     @functools.wraps(function)
     def run(**options: Any) -> None:
-        as_json = _OutputFormat.as_json = options.pop("as_json") if added else options.get("as_json", False)
+        _OutputFormat.as_json = options.pop("as_json") if added else options.get("as_json", False)
+        target = Target(folder=options["folder"]) if is_local else options.get("cluster")
         try:
-            code = function(**options)
-        except CommandFailed as failed:
-            report(failed, as_json)
-            code = failed.code
-        except ClusterError as error:
-            failure = failure_of(error)
-            failure.next_step = _with_names(failure.next_step, options, error.message)
-            if look and failure.code is Exit.UNKNOWN:
-                failure.next_step = f"check before you retry: {look.format(**options)}"
-            report(failure, as_json)
-            code = failure.code
-        except KeyboardInterrupt:
-            code = Exit.INTERRUPTED
-        except BrokenPipeError:  # the reader closed the pipe, as in `moot ... | head`
-            _forget_unwritten(sys.stdout)
-            _forget_unwritten(sys.stderr)
-            code = Exit.DONE
-        except OSError as error:
-            failure = _failure_of_system(error, look.format(**options))
-            try:
-                report(failure, as_json)
-            except OSError:  # stdout itself is not writable
-                report(failure, as_json=False)
-            _forget_unwritten(sys.stdout)
-            code = failure.code
+            with selecting(target if isinstance(target, Target) else None, _documents(options)):
+                code = _run_reporting(function, options, look)
         finally:
             _OutputFormat.as_json = False
 
@@ -269,12 +261,58 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
     return add_target_options(run)
 
 
-def _failure_of_system(error: OSError, look: str) -> CommandFailed:
-    """Convert an operating system error, such as a full disk, into a command failure. `look` is described in `changing`."""
+def _run_reporting(function: Command, options: Mapping[str, Any], look: str) -> Exit | None:
+    """Run a command, print its failure if that is an expected one, and return its exit code."""
+    as_json = wants_json()
+    try:
+        return function(**options)
+    except CommandFailed as failed:
+        report(failed, as_json)
+        return failed.code
+    except ClusterError as error:
+        failure = failure_of(error)
+        failure.next_step = with_names(failure.next_step, _documents(options), error.message)
+        if look and failure.code is Exit.UNKNOWN:
+            failure.next_step = _check_first(look, options)
+        report(failure, as_json)
+        return failure.code
+    except KeyboardInterrupt:
+        return Exit.INTERRUPTED
+    except BrokenPipeError:  # the reader closed the pipe, as in `moot ... | head`
+        _forget_unwritten(sys.stdout)
+        _forget_unwritten(sys.stderr)
+        return Exit.DONE
+    except OSError as error:
+        failure = _failure_of_system(error, look and _check_first(look, options))
+        try:
+            report(failure, as_json)
+        except OSError:  # stdout itself is not writable
+            report(failure, as_json=False)
+        _forget_unwritten(sys.stdout)
+        return failure.code
+
+
+def _documents(options: Mapping[str, object]) -> list[str]:
+    """Return the documents that a command's parameters name."""
+    values = [str(options.get(name)) for name in ("document", "source", "target", "to", "like")]
+    return [value for value in dict.fromkeys(values) if "/" in value]
+
+
+def _check_first(look: str, options: Mapping[str, object]) -> str:
+    """Return the next step after an unknown outcome. `look` is described in `changing`."""
+    _, *words = look.split()
+    return f"check before you retry: {command_line(word.format(**options) for word in words)}"
+
+
+def _failure_of_system(error: OSError, check: str) -> CommandFailed:
+    """Convert an operating system error, such as a full disk, into a command failure.
+
+    check: the next step if the command changes the cluster.
+    """
     named = f"{error.filename}: " if error.filename else ""
     message = f"{named}{error.strerror or error}"
-    if look:  # writing the output may have failed after the change was applied
-        return CommandFailed(message, next_step=f"check before you retry: {look}", code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
+    if check:  # writing the output may have failed after the change was applied
+        return CommandFailed(message, next_step=check, code=Exit.UNKNOWN, reason="SYSTEM_REFUSED")
     return CommandFailed(message, code=Exit.USAGE, reason="SYSTEM_REFUSED")
 
 
@@ -286,22 +324,6 @@ def _forget_unwritten(stream: TextIO) -> None:
         nowhere = os.open(os.devnull, os.O_WRONLY)
         os.dup2(nowhere, stream.fileno())
         os.close(nowhere)
-
-
-def _with_names(next_step: str, options: Mapping[str, object], message: str = "") -> str:
-    """Replace SPACE/KEY, SPACE and NAME in a next step with the command's document, so that the step can be pasted.
-
-    If the command has two documents, as a fork does, the error's message must name exactly one of them.
-    """
-    named = [str(options[name]) for name in ("document", "source", "to", "like") if "/" in str(options.get(name))]
-    if len(named) > 1:
-        named = [document for document in dict.fromkeys(named) if document in message.split()]
-    if len(named) != 1:
-        return next_step
-    (document,) = named
-    space = document.partition("/")[0]
-    placeholders = r"(?<!--context )\b(SPACE/KEY|SPACE|NAME)\b"
-    return re.sub(placeholders, lambda found: document if "/" in found[0] else space, next_step)
 
 
 def unwrap_paragraphs(text: str) -> str:
@@ -353,7 +375,12 @@ def sign(wanted: str, plain: str) -> str:
 
 def say(text: str | Text, style: str = "", *, hint: str = "") -> None:
     """Print one unwrapped line of text, followed by a dimmed `hint`."""
-    out.print(Text.assemble(text, (hint and f"   {hint}", "dim")), style=style, soft_wrap=True)
+    out.print(Text.assemble(text, (hint and f"   {with_selection(hint)}", "dim")), style=style, soft_wrap=True)
+
+
+def suggest(text: str, style: str = "") -> None:
+    """Like `say`, for a line that suggests a command."""
+    say(with_selection(text), style)
 
 
 def note(text: str) -> None:
@@ -446,6 +473,5 @@ def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
 
 def print_failure(error_id: str, time_ms: int, message: str, traceback: str) -> None:
     """Print one failure of author code. `message` describes the failed command."""
-    out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC", end="  ")
-    out.print(message)
+    out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC  {message}")
     out.print(Text(traceback.rstrip() + "\n", style="dim"))

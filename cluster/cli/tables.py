@@ -25,12 +25,23 @@ WORD_MAX: Final = 16
 """Longer words may be wrapped. Names and local addresses fit within this length."""
 _GAP: Final = "  "
 _OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-"""Terminal control characters and bidirectional overrides. Newlines and tabs are harmless."""
+"""Terminal control characters and bidirectional overrides. Line breaks are left to `indented`, and tabs are harmless."""
+_FURTHER_LINE: Final = re.compile(r"(?<=[^\n])\n+(?=[^\n])")
+_INDENT: Final = "    "
 
 
 def visible(text: str) -> str:
     """Escape control characters as `\\u001b`, because names, payloads and errors are untrusted. Valid JSON stays valid."""
     return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def indented(text: str | Text) -> str | Text:
+    """Indent all lines after the first, so that a line break in a user's text cannot forge a line of the output."""
+    starts = [found.end() for found in _FURTHER_LINE.finditer(_text(text))]
+    if not starts:
+        return text
+    whole = text if isinstance(text, Text) else Text(text)
+    return Text(_INDENT).join(whole.divide(starts))
 
 
 class AdaptiveTable:
@@ -47,6 +58,7 @@ class AdaptiveTable:
     def add(self, *values: object) -> None:
         """Add a row. None is an empty cell, and markup is not interpreted."""
         cells = tuple(each if isinstance(each, Text) else "" if each is None else visible(str(each)) for each in values)
+        cells = (*map(indented, cells[:1]), *cells[1:])  # the other columns are indented by their position
         if self.is_long:
             cells = tuple(cell.plain if isinstance(cell, Text) else cell for cell in cells)
         self._rows.append(cells)

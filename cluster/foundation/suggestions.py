@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterable
 from typing import Final, LiteralString
 
 _UNPRINTABLE: Final = re.compile(r"([\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\udc80-\udcff]+)")
@@ -30,7 +31,12 @@ def moot(command: LiteralString, /, *arguments: object, **options: object) -> st
     words = [*positional, *named]
     if any(each.startswith("-") for each in positional):
         words = [*named, "--", *positional]
-    return " ".join(["moot", *command.split(), *map(quoted, words)])
+    return command_line([*command.split(), *words])
+
+
+def command_line(words: Iterable[str]) -> str:
+    """Like `moot`, for a caller that has the complete list of arguments."""
+    return " ".join(["moot", *map(quoted, words)])
 
 
 def _option(name: str, value: object) -> list[str]:

@@ -48,8 +48,8 @@ class ScriptedNode(EchoBackend):
 
 
 async def typed(node: ScriptedNode, folder: Path, *arguments: str) -> Finished:
-    """Run `moot ARGUMENTS` in a folder, with this node named."""
-    return await asyncio.to_thread(called, *arguments, "--address", node.address, cwd=folder)
+    """Run `moot ARGUMENTS` in a folder, with this node named in the environment, which keeps it out of suggested commands."""
+    return await asyncio.to_thread(called, *arguments, cwd=folder, MOOT_ADDRESS=node.address)
 
 
 @asynccontextmanager

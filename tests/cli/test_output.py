@@ -16,12 +16,12 @@ from typer.testing import CliRunner
 from cluster import errors
 from cluster.cli import output
 from cluster.cli.app import app
-from cluster.cli.output import _with_names, err, failure_of, one_line, out, report, say, shortened_apart, table
+from cluster.cli.output import err, failure_of, one_line, out, report, say, shortened_apart, table
 from cluster.cli.tables import LONG_ROWS
 from cluster.errors import Applied, ClusterError
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import counted
-from cluster.tools.rpc.next_steps import NEXT_STEPS
+from cluster.tools.rpc.next_steps import NEXT_STEPS, with_names
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.terminal import ROOT, called, environment, own_ports
 
@@ -222,7 +222,7 @@ async def test_a_next_step_names_the_document_of_the_command(node: ScriptedNode,
     node.answers["Where"] = [errors.UnknownDocument(), errors.UnknownChannel()]
     failed = [await typed(node, tmp_path, *command, "--json") for command in (("where", "board/a"), ("doc", "log", "board/a"))]
     steps = [each.json["error"]["next"] for each in failed]
-    assert steps == ["create it: moot doc create board/a", "moot space show board lists the channels"]
+    assert steps == ["create it: moot doc create board/a", "`moot space show board` lists the channels"]
 
 
 async def test_an_unanswered_change_explains_how_to_check_its_outcome(node: ScriptedNode, tmp_path: Path) -> None:
@@ -252,9 +252,9 @@ def test_suggested_verification_commands_use_only_the_changes_parameters() -> No
 
 def test_a_next_step_names_no_document_where_another_name_is_meant() -> None:
     """A context has a name too, and of the two documents of a fork either may be meant."""
-    assert "--context NAME" in _with_names(NEXT_STEPS["UNAUTHENTICATED"], {"document": "board/a"})
+    assert "--context NAME" in with_names(NEXT_STEPS["UNAUTHENTICATED"], ["board/a"])
     taken = NEXT_STEPS["DOCUMENT_EXISTS"]
-    assert _with_names(taken, {"source": "board/a", "to": "board/b"}) == taken
+    assert with_names(taken, ["board/a", "board/b"]) == taken
 
 
 def test_a_refusal_is_shown_with_its_class(capsys: pytest.CaptureFixture[str]) -> None:

@@ -36,7 +36,7 @@ def kept_running(live: LiveCluster, documents: Mapping[str, Path]) -> Iterator[L
 async def run_moot(live: LiveCluster, *arguments: str, at: LocalNode | None = None) -> Finished:
     """Run `moot ARGUMENTS --json` with the addresses of all running nodes, or of one node. It runs in this process."""
     addresses = ",".join(node.address for node in ([at] if at is not None else live.running()))
-    return await asyncio.to_thread(called, *arguments, "--json", "--address", addresses, cwd=live.local.folder)
+    return await asyncio.to_thread(called, *arguments, "--json", cwd=live.local.folder, MOOT_ADDRESS=addresses)
 
 
 async def moot_tells(live: LiveCluster, *arguments: str, that: Callable[[Any], object]) -> Finished:
@@ -84,4 +84,4 @@ async def until_ready(node: LocalNode, timeout_s: float = WITHIN_S) -> None:
 async def moot_prints(live: LiveCluster, *arguments: str) -> Finished:
     """Run a command as `run_moot` does, but add no --json."""
     addresses = ",".join(node.address for node in live.running())
-    return await asyncio.to_thread(called, *arguments, "--address", addresses, cwd=live.local.folder)
+    return await asyncio.to_thread(called, *arguments, cwd=live.local.folder, MOOT_ADDRESS=addresses)

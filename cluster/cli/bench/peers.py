@@ -64,7 +64,7 @@ def peers(
     installed = (programs or default_folder()).absolute()
     found = run_benchmark(bench_peers, folder, programs=installed, ways=wanted, levels=parsed, rounds=rounds, seconds=seconds)
     if as_markdown:
-        say(markdown(found))
+        out.lines(markdown(found))
     elif not as_json:
         grid = table(*HEADS)
         for row in cells(found):

@@ -13,6 +13,7 @@ from cluster.cli.output import err, only_text, out, print_json, progress, say, t
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import moot
 
 if TYPE_CHECKING:
     from chaos.sim.batch import Totals
@@ -61,7 +62,7 @@ def tell_failure(outcome: Outcome, replay_command: str) -> None:
     if wants_json():
         return
     summary = outcome.violation.partition("\n")[0]
-    err.print(f"seed {outcome.seed} FAILED  {outcome.checker}: {summary}\nagain    {replay_command}", soft_wrap=True)
+    err.lines(f"seed {outcome.seed} FAILED  {outcome.checker}: {summary}\nagain    {replay_command}")
 
 
 def run_again(test_path: str, seed: int, only: str, *, debug: bool) -> Exit:
@@ -84,11 +85,11 @@ def run_again(test_path: str, seed: int, only: str, *, debug: bool) -> Exit:
     broken: list[Violation] = []
     outcome = run(scenario, detailed=True, on_violation=broken.append)
     if not outcome.failed:
-        out.print("\n".join(outcome.story), soft_wrap=True)
+        out.lines("\n".join(outcome.story))
         say(f"seed {seed} passed", "green")
         return Exit.DONE
-    replay_command = _again(test_path, seed) + (f" --only {only}" if only else "")
-    out.print(failure_text(failure_of(outcome), replay_command, whole=True), soft_wrap=True)
+    replay_command = _again(test_path, seed, only or None)
+    out.lines(failure_text(failure_of(outcome), replay_command, whole=True))
     if debug and broken:
         import pdb
 
@@ -135,8 +136,8 @@ def _show_shrunk(test_path: str, outcome: Outcome) -> None:
         f"shrunk from {counted(len(drawn.faults), 'fault')} and {counted(len(drawn.authored.steps), 'step')} "
         f"to {faults} and {steps}, in {counted(small.runs, 'run')}"
     )
-    replay_command = f"{_again(test_path, outcome.seed)} --only {','.join(parts.names_of(small.scenario, drawn))}"
-    out.print(failure_text(failure_of(small.outcome), replay_command, shrunk), soft_wrap=True)
+    replay_command = _again(test_path, outcome.seed, ",".join(parts.names_of(small.scenario, drawn)))
+    out.lines(failure_text(failure_of(small.outcome), replay_command, shrunk))
     say("debug    the same with --pdb: stops where the check fails\n")
 
 
@@ -182,5 +183,5 @@ def _row(test_path: str, outcome: Outcome) -> dict[str, object]:
     return {"seed": outcome.seed, "check": outcome.checker, "what": outcome.violation, "replay": replay}
 
 
-def _again(test_path: str, seed: int) -> str:
-    return f"moot chaos sim {test_path} --seed {seed}"
+def _again(test_path: str, seed: int, only: str | None = None) -> str:
+    return moot("chaos sim", test_path, seed=seed, only=only)

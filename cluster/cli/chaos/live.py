@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import secrets
-import shlex
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,6 +19,7 @@ from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target, global_target
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import command_line
 from cluster.tools.local.connections import NamedCluster
 
 if TYPE_CHECKING:
@@ -125,7 +125,7 @@ def live(
 
 def _command(test: str, *options: str, context: str) -> str:
     """Return the command line that runs the test on the same cluster with the given options."""
-    return shlex.join(["moot", "chaos", "live", test, *options, *(["--context", context] if context else [])])
+    return command_line(["chaos", "live", test, *options, *(["--context", context] if context else [])])
 
 
 def _read(path: Path, nodes: Sequence[str]) -> Schedule:
@@ -203,7 +203,7 @@ def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> 
     for broken in record.violations:
         state = state_line(broken.position, broken.state) if broken.state is not None else ""
         failure = Failure(record.seed or 0, broken.check, broken.what, state, broken.before)
-        out.print(failure_text(failure, replay_command), soft_wrap=True)
+        out.lines(failure_text(failure, replay_command))
         out.print()
     reached = labels_of(declaration.cls) - set(record.missed)
     show_outcomes(declaration, Counter((call.channel, call.outcome) for call in record.calls), reached)

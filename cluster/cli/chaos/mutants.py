@@ -77,7 +77,7 @@ def mutants(
     found = [known[name] for name in names]
     if_json([one.row() for one in found])
     if as_markdown:
-        say(markdown(found))
+        out.lines(markdown(found))
     else:
         _show_mutants(found, time.monotonic() - began)
     sound = all(one.caught and not one.sick for one in found)

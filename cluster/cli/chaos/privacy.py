@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import shlex
 import tempfile
 from pathlib import Path
 from typing import Annotated
@@ -13,6 +12,7 @@ import typer
 from cluster.cli.output import command, err, if_json, say
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import moot
 
 
 @command
@@ -56,9 +56,8 @@ def privacy(
     from chaos.privacy.source import source_of
 
     def tell(failure: Failure) -> None:
-        only = ["--case", str(failure.case)] if typescript is None else ["--typescript", str(typescript), *["--quick"] * quick]
-        replay_command = shlex.join(["moot", "chaos", "privacy", "--seed", str(seed), *only])
-        err.print(f"{failure}\n  {replay_command}", soft_wrap=True, markup=False)
+        only = {"case": failure.case} if typescript is None else {"typescript": typescript, "quick": quick}
+        err.lines(f"{failure}\n  {moot('chaos privacy', seed=seed, **only)}")
 
     matrix = Matrix(seed, tell)
     unreached = []
@@ -69,7 +68,7 @@ def privacy(
             parsed_case = Case.parse(case)
         except ValueError as error:
             raise WrongUsage(str(error), next_step="moot chaos privacy --quick") from None
-        err.print(source_of(parsed_case.shape), soft_wrap=True, markup=False)
+        err.lines(source_of(parsed_case.shape))
         matrix.run_class(parsed_case.shape, [parsed_case])
     elif typescript is not None:
         with tempfile.TemporaryDirectory(prefix="moot-privacy-", dir=typescript) as project:

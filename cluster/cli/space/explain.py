@@ -30,7 +30,7 @@ def explain(
     Example: moot space explain stored-twice
     """
     if code and code not in EXPLANATIONS:
-        raise WrongUsage(f"unknown finding code {code!r}", next_step="moot space explain lists all codes")
+        raise WrongUsage(f"unknown finding code {code!r}", next_step="`moot space explain` lists all codes")
 
     only_typescript = is_typescript(Path()) and (not code or code in IN_TYPESCRIPT)
     explanations = IN_TYPESCRIPT if only_typescript else EXPLANATIONS
@@ -55,10 +55,10 @@ def explain(
 def _print_one(found: Explanation, as_file: Callable[[str], str]) -> None:
     say(styled(found.code, "bold") + f"  {found.refused}")
     say(f"Write instead: {found.instead}.")
-    say(found.why)
+    out.lines(found.why)
     verdict = "refused without consent" if found.needs_consent else "refused"
     modules = {"deployed before": found.deployed, verdict: found.broken, "accepted": found.repaired}
     for title, module in modules.items():
         if module:
             say(f"\n{title}:\n", "bold")
-            say(indent(as_file(module).rstrip("\n"), "    "))
+            out.lines(indent(as_file(module).rstrip("\n"), "    "))

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Final
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
 from cluster.cli.output import sign, state, styled, table
+from cluster.cli.tables import indented
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
 from cluster.foundation.humanize import counted, duration, size
 from cluster.tools.status.finding import Finding
@@ -26,13 +28,14 @@ def not_shown(data: dict[str, Any]) -> CommandFailed:
     return Unreachable(next_step=f"{data['next']}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
 
 
-def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
-    """Render the result of `overview_data` as text and tables."""
+def overview(data: dict[str, Any], *, is_live: bool = False) -> RenderableType:
+    """Render the result of `overview_data` as text and tables.
+
+    Next steps wrap only in a live view. A pasted command would end at the line break, and might lack its --dry-run.
+    """
     if not data["reachable"]:
-        text = Text(f"{sign('●', '*')} {data['state']}", style="bold red")
-        for address, error in data["errors"].items():
-            text.append(f"\n  {address}: {error}", style="dim")
-        return text
+        errors = [indented(Text(f"  {address}: {error}", style="dim")) for address, error in data["errors"].items()]
+        return Group(Text(f"{sign('●', '*')} {data['state']}", style="bold red"), *errors)
 
     head = Text()
     head.append(f"{sign('●', '*')} {data['state']}", style=f"bold {STATE_STYLES[data['state']]}")
@@ -49,9 +52,9 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
     if data["failure_domains"]:
         parts += [Text(), _domains_table(data["failure_domains"])]
     if data["findings"]:
-        parts += [Text(), _findings_table(data["findings"])]
-    if hint:
-        parts.append(Text(f"\n{hint}", style="dim"))
+        parts += [Text(), *_finding_lines(data["findings"], wraps=is_live)]
+    if is_live:
+        parts.append(Text("\nCtrl-C ends this view", style="dim"))
     return Group(*parts)
 
 
@@ -118,12 +121,13 @@ def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
     return grid
 
 
-def _findings_table(found: list[Finding]) -> RenderableType:
-    grid = table("", "")
-    for each in found:
-        text = Text(each["text"])
+def _finding_lines(found: list[Finding], *, wraps: bool) -> Iterator[RenderableType]:
+    labels = ["  so" if each["consequence"] else each["severity"] for each in found]
+    width = max(map(len, labels))
+    for label, each in zip(labels, found, strict=True):
+        grid = table("", "")
+        grid.add(styled(label.ljust(width), SEVERITY_STYLES[each["severity"]]), indented(each["text"]))
+        yield grid
         if each["next"]:
-            text.append(f"\n{each['next']}", style="dim")
-        label = "  so" if each["consequence"] else each["severity"]
-        grid.add(styled(label, SEVERITY_STYLES[each["severity"]]), text)
-    return grid
+            step = f"{'':{width}}  {each['next']}"
+            yield Text(step, style="dim", overflow="fold" if wraps else "ignore", no_wrap=not wraps)

@@ -48,7 +48,7 @@ async def test_another_node_fences_a_stolen_node_and_reports_recent_activity(tmp
         row = {"at_ms": 1_800_000_000_000, "by": "eve@staff", "what": "granted operator eve@staff", "reason": "[red]"}
         node.answers["DistrustNode"] = [{"changed": True, "recent": [row]}]
         command = ("node", "distrust", "n1", "--reason", "a laptop")
-        done = await typed(node, tmp_path, *command, "--address", stolen.address)
+        done = await typed(node, tmp_path, *command, "--address", f"{stolen.address},{node.address}")
         assert done.code == Exit.DONE
         assert all(word in done.out for word in ("need new files", "2027-01-15", "granted operator eve@staff", "[red]"))
         assert node.asked("DistrustNode") == [{"node_id": "n1", "reason": "a laptop"}]
@@ -65,7 +65,7 @@ async def test_a_stolen_node_is_fenced_even_if_another_node_does_not_identify_it
         silent.answers["GetStatus"] = [error]
         node.answers["DistrustNode"] = [{"changed": True}]
         command = ("node", "distrust", "n3", "--reason", "a laptop")
-        assert (await typed(node, tmp_path, *command, "--address", silent.address)).code == Exit.DONE
+        assert (await typed(node, tmp_path, *command, "--address", f"{silent.address},{node.address}")).code == Exit.DONE
         assert len(node.asked("DistrustNode")) == 1
         assert (await typed(silent, tmp_path, *command)).code == code
         assert silent.asked("DistrustNode") == []

@@ -29,7 +29,7 @@ VOTERS = [{"voters": ["n1", "n2", "n3"], "shards": [0, 1, 2, 3]}]
 
 async def typed(nodes: list[ScriptedNode], folder: Path, *arguments: str) -> Finished:
     addresses = ",".join(node.address for node in nodes)
-    return await asyncio.to_thread(called, "status", *arguments, "--address", addresses, cwd=folder)
+    return await asyncio.to_thread(called, "status", *arguments, cwd=folder, MOOT_ADDRESS=addresses)
 
 
 def said(node: ScriptedNode, method: str) -> dict[str, Any]:
