@@ -114,6 +114,13 @@ groups:
     annotations:
       summary: handlers in space {{ $labels.space }} are failing
       runbook: docs/operations.md#alerts
+  - alert: MootFailedCommandsWait
+    expr: max by (job, space) (max_over_time(moot_space_has_failed_commands[2m])) > 0
+    labels:
+      severity: warning
+    annotations:
+      summary: space {{ $labels.space }} has failed commands that wait for an operator
+      runbook: docs/operations.md#alerts
   - alert: MootFlowWaits
     expr: max by (job, space) (increase(moot_space_flow_failures_total[70m])) > 0
     labels:

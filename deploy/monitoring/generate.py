@@ -149,6 +149,14 @@ ALERTS: Final = (
         "handlers in space {{ $labels.space }} are failing",
     ),
     Alert(
+        "FailedCommandsWait",
+        "warning",
+        # No node reports a shard's failures during an election.
+        "max by (job, space) (max_over_time(moot_space_has_failed_commands[2m])) > 0",
+        0,
+        "space {{ $labels.space }} has failed commands that wait for an operator",
+    ),
+    Alert(
         "FlowWaits",
         "warning",
         # A failing flow segment is retried at least once an hour.

@@ -34,6 +34,7 @@ WRONG = {
     "MemoryLow": {"moot_memory_free_bytes": 100e6},
     "ClockWrong": {'moot_peer_clock_ahead_seconds{peer="n2"}': -2},
     "CodeFails": {'moot_space_failures_total{space="counter"}': RISES},
+    "FailedCommandsWait": {'moot_space_has_failed_commands{space="counter"}': "1x19 0 1x10"},  # an election at the check
     "FlowWaits": {'moot_space_flow_failures_total{space="counter"}': RISES},
     "WorkersBehind": {'moot_space_workers_behind_seconds{space="counter"}': 600},
     "ClientHoards": {"moot_client_streams_used_ratio": 0.9},

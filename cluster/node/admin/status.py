@@ -139,7 +139,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "alarms_held": core.metadata.current.held_alarms.unreleased,
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
-        "failing_spaces": await failing_spaces(context, sees_names=is_operator) if is_observer else [],
+        "failing_spaces": await failing_spaces(context.core, sees_names=is_operator) if is_observer else [],
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import nlargest
 from typing import Final
 
-from cluster.ids import Name, NodeId, ShardId
+from cluster.ids import NodeId, ShardId
 from cluster.node.admin.recent_work import workers_at_work
 from cluster.node.core.node_core import NodeCore
 from cluster.node.transport.tcp_packets import Packets
@@ -29,6 +29,10 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
     "moot_space_flow_failures_total": (
         "space",
         "Times that a flow failed between two awaits and was scheduled for a retry, counted on both leaders and followers.",
+    ),
+    "moot_space_has_failed_commands": (
+        "space",
+        "1 while a space has failed commands that an operator must repeat or dismiss, in the shards that this node leads.",
     ),
     "moot_space_workers_behind_seconds": (
         "space",
@@ -117,10 +121,11 @@ class LabelledMetrics:
         self.latest: Mapping[str, Mapping[str, float]] = {}
         """The values from the last `read`, by metric and label."""
 
-    def read(self, lags: Mapping[ShardId, int]) -> None:
+    def read(self, lags: Mapping[ShardId, int], failing: Iterable[str]) -> None:
         """Refresh all values. The caller updates `commands` while it scans the replicas to compute `lags`.
 
         lags: the replication lag, in entries, of each shard that this node leads.
+        failing: the spaces that have failed commands in those shards.
         """
         core = self._core
         for space, use in core.context.usage.spaces.items():
@@ -141,9 +146,10 @@ class LabelledMetrics:
             "moot_space_steps_total": self._steps.values,
             "moot_space_failures_total": self._failed.values,
             "moot_space_flow_failures_total": self._flows.values,
+            "moot_space_has_failed_commands": self._per_space(failing),
             "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
-            "moot_space_looping_documents": self._per_space(each.document for each in core.context.chains.looping()),
-            "moot_space_backing_off_documents": self._per_space(each.document for each in backing_off),
+            "moot_space_looping_documents": self._per_space(each.document[0] for each in core.context.chains.looping()),
+            "moot_space_backing_off_documents": self._per_space(each.document[0] for each in backing_off),
             "moot_shard_commands_total": self.commands.values,
             "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
             "moot_peer_silence_seconds": _highest(self._silences()),
@@ -170,9 +176,8 @@ class LabelledMetrics:
             behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
         return behind
 
-    def _per_space(self, documents: Iterable[Name]) -> ByLabel:
-        counts = Counter(space for space, _ in documents)
-        return _highest((dict.fromkeys(self._core.context.usage.spaces, 0) | counts).items())
+    def _per_space(self, spaces: Iterable[str]) -> ByLabel:
+        return _highest((dict.fromkeys(self._core.context.usage.spaces, 0) | Counter(spaces)).items())
 
     def _silences(self) -> Iterator[tuple[str, float]]:
         for peer in self._core.peers:

@@ -46,7 +46,7 @@ def test_unsaved_changes_override_the_index():
 def test_only_operators_see_keys_and_deleted_spaces_are_not_reported(sees_names, named):
     replica = SimpleNamespace(leads=True, health=SimpleNamespace(may_read=True), cache=CACHE)
     core = SimpleNamespace(replicas={1: replica}, metadata=SimpleNamespace(deleted={"c"}))
-    rows = asyncio.run(failures.failing_spaces(SimpleNamespace(core=core), sees_names=sees_names))
+    rows = asyncio.run(failures.failing_spaces(core, sees_names=sees_names))
     assert [(row["space"], bool(row["keys"])) for row in rows] == [("a", sees_names), ("ab", sees_names)]
     text, remedy = next(failure_warnings(rows))
     assert f"failed in {named}," in text
@@ -66,7 +66,7 @@ def test_the_status_shows_a_few_keys_from_the_shards_that_the_node_leads_and_can
 
     replicas = [replica("x", leads=False), replica("y", may_read=False), replica("123"), replica("456"), replica("7")]
     core = SimpleNamespace(replicas=dict(enumerate(replicas)), metadata=SimpleNamespace(deleted=set()))
-    rows = asyncio.run(failures.failing_spaces(SimpleNamespace(core=core), sees_names=True))
+    rows = asyncio.run(failures.failing_spaces(core, sees_names=True))
     assert rows == [{"space": "a", "keys": list("12345"), "kept": True}]
 
 

@@ -30,17 +30,17 @@ SPACES_SHOWN_MAX: Final = 100
 KEYS_SHOWN_MAX: Final = 5
 
 
-async def failing_spaces(context: AdminContext, *, sees_names: bool) -> list[Row]:
+async def failing_spaces(core: NodeCore, *, sees_names: bool) -> list[Row]:
     """Return the `failing_spaces` of GetStatus."""
     found: dict[str, list[str]] = {}
-    async for replica in in_pieces(list(context.core.replicas.values())):
+    async for replica in in_pieces(list(core.replicas.values())):
         if replica.leads and replica.health.may_read:
             with suppress(StorageDamaged):  # the status must succeed despite corruption
                 for space in failing_documents.spaces(replica.cache, SPACES_SHOWN_MAX):
                     keys = found.setdefault(space, [])
                     if sees_names and len(keys) < KEYS_SHOWN_MAX:
                         keys += failing_documents.keys(replica.cache, space, "", KEYS_SHOWN_MAX - len(keys))
-    spaces = found.keys() - context.core.metadata.deleted
+    spaces = found.keys() - core.metadata.deleted
     return [{"space": space, "keys": found[space], "kept": True} for space in sorted(spaces)[:SPACES_SHOWN_MAX]]
 
 
