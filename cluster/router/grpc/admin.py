@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from google.protobuf.descriptor import EnumDescriptor, MethodDescriptor
+from google.protobuf.descriptor_pb2 import MethodOptions
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -24,6 +25,7 @@ from cluster.router.auth.roles import calls_as_delegate, check_role
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.backend import Backend
 from cluster.router.calls import Identity, caller_of, decode_message, serialize, single
+from cluster.router.grpc.idempotency import reject_marked_retry
 from cluster.v1 import admin_pb2
 
 _DESCRIPTOR: Final = admin_pb2.DESCRIPTOR.services_by_name["AdminService"]
@@ -46,6 +48,7 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
     request_type: type[Message] = GetMessageClass(method.input_type)
     response_type: type[Message] = GetMessageClass(method.output_type)
     by_token = isinstance(identity, TokenIdentity)  # a node that just started may not know yet that the cluster is secure
+    is_repeatable = method.GetOptions().idempotency_level != MethodOptions.IDEMPOTENCY_UNKNOWN
 
     async def answer(principal: str, request: dict[str, Any], node: str) -> Message:
         _check_names(request)
@@ -73,6 +76,8 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
             audit.admin_call(principal, host_of(call.peer()), method.name, request, outcome)
 
     async def respond(data: bytes, call: Call) -> None:
+        if not is_repeatable:
+            reject_marked_retry(call, "check the cluster's state, and call again if necessary")
         caller = caller_of(identity, call)
         request = to_dict(decode_message(request_type, data))
         node = _named_node(call)

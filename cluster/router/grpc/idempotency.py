@@ -1,4 +1,7 @@
-"""Finds the idempotency key of a unary write, and recognizes the retries of gRPC libraries."""
+"""Finds the idempotency key of a unary write, and recognizes the retries of gRPC libraries.
+
+Invariant: a marked retry changes nothing, unless a key or a sequence number lets the document recognize a duplicate.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,9 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from cluster.errors import OutcomeUnknown
 from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.client_writes import is_outcome
-from cluster.foundation.session.identity import made_by_gateway
 from cluster.foundation.session.operations import Failure, Operation
 from cluster.router.grpc_errors import PREVIOUS_ATTEMPTS
 from cluster.router.limits import IDEMPOTENCY_KEY_BYTES_MAX
@@ -18,14 +21,22 @@ def find_key(field: bytes, call: Call) -> bytes:
     """Return the key in the request's field, or else in the `idempotency-key` header. It is empty if there is none.
 
     Releases up to 0.6.0 accept any header, so one that differs from the field is ignored, and a long one is hashed.
+    Raises OutcomeUnknown for a marked retry without a key.
     """
-    for name, value in call.metadata:
-        if name == "idempotency-key" and not field:
-            key = str(value).encode("latin-1")
-            if len(key) > IDEMPOTENCY_KEY_BYTES_MAX:
-                return sha256(key).digest()
-            return key
-    return field
+    if field:
+        return field
+    key = next((str(value).encode("latin-1") for name, value in call.metadata if name == "idempotency-key"), b"")
+    if not key:
+        reject_marked_retry(call, "set idempotency_key to retry")
+    if len(key) > IDEMPOTENCY_KEY_BYTES_MAX:
+        return sha256(key).digest()
+    return key
+
+
+def reject_marked_retry(call: Call, remedy: str) -> None:
+    """Raise OutcomeUnknown if the call is a marked retry. Call it before any change that would not be deduplicated."""
+    if is_marked_retry(call):
+        raise OutcomeUnknown(f"an earlier attempt may have run, so this one did not: {remedy}")
 
 
 def is_marked_retry(call: Call) -> bool:
@@ -35,7 +46,7 @@ def is_marked_retry(call: Call) -> bool:
 
 def allow_for_retry(call: Call, write: Operation | None, failure: Failure) -> Failure:
     """Return the failure to report for a write. Only an outcome stored under the caller's key covers earlier attempts."""
-    is_stored = write is not None and not made_by_gateway(write.session) and is_outcome(failure)
+    is_stored = write is not None and is_outcome(failure)
     if failure.applied == "no" and is_marked_retry(call) and not is_stored:
         return replace(failure, applied="unknown")
     return failure

@@ -143,6 +143,8 @@ class GrpcSession(GrpcStream):
     async def _read(self, first: wire.SessionRequest) -> None:
         frame: wire.SessionRequest | None = first
         while frame is not None:
+            if self._is_retry:
+                self._check_replay(frame)
             while self._session.crowded:
                 self._drained.clear()
                 await self._drained.wait()

@@ -319,6 +319,8 @@ class SharedStream(GrpcStream):
         while (frame := await self._call.read()) is not None:
             until_s = loop.time() + TURN_S
             for part in frame.users:
+                if self._is_retry:
+                    self._check_replay(part.request)
                 while self._is_crowded:
                     self._drained.clear()
                     await self._drained.wait()

@@ -12,8 +12,10 @@ from google.protobuf.message import Message
 
 from cluster.errors import ClusterError, Overloaded
 from cluster.foundation.http2.server.call import Call
+from cluster.router.grpc.idempotency import is_marked_retry, reject_marked_retry
 from cluster.router.limits import Limits
 from cluster.router.sessions.session import OVERLOADED_RETRY_MS
+from cluster.v1 import documents_pb2 as wire
 
 
 class GrpcStream:
@@ -34,6 +36,12 @@ class GrpcStream:
         """Set after a write, when reading may be able to resume."""
         self._leaving = False
         self.peer: str = call.peer()
+        self._is_retry = is_marked_retry(call)
+
+    def _check_replay(self, frame: wire.SessionRequest) -> None:
+        """Raise OutcomeUnknown if a gRPC library may have sent an increment before. Only increments are not deduplicated."""
+        if any(each.HasField("add") for each in frame.operations):
+            reject_marked_retry(self._call, "open a new stream for further increments")
 
     def _end(self, error: ClusterError) -> None:
         """Schedule the stream to end with this error."""

@@ -1,4 +1,4 @@
-"""Tests for the idempotency keys and marked retries of DocumentService."""
+"""Tests for the idempotency keys and marked retries of DocumentService and AdminService."""
 
 import json
 
@@ -7,15 +7,17 @@ from grpc import aio
 
 from cluster.errors import HandlerRefused, UnknownDocument
 from cluster.foundation.http2.limits import Http2Limits
+from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
 from cluster.router import Limits
 from cluster.router.grpc.documents import UNARY
 from cluster.router.sessions.unary import UnaryCalls
+from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.manual.pages import ROOT, sample
 from tests.router.echo_backend import EchoBackend
-from tests.router.serving import ALICE, info_of, serving
+from tests.router.serving import ADMIN, ALICE, SESSION, ending_of, info_of, operation, serving
 
 DOCUMENT = {"space": "text", "key": "a"}
 WRITES = {
@@ -78,11 +80,35 @@ async def test_the_key_is_the_field_or_else_the_header(caller):
         assert await logged_key(method, b"", long + "b") == keys[-1]
 
 
-async def test_a_retry_without_a_key_runs_but_never_claims_that_nothing_was_applied(caller):
+async def test_a_retry_without_a_key_does_not_run(caller):
+    for method in WRITES:
+        assert await write(caller, method, *ALICE, RETRY) == "unknown"
+        assert await write(caller, method, *ALICE, RETRY, ("idempotency-key", "")) == "unknown"
+    assert await write(caller, "Send", *ALICE, RETRY, channel=IDENTIFY_CHANNEL) == "unknown"
+    assert not caller.backend.received
+
     for method in WRITES:
         assert await write(caller, method, *ALICE) == "no"
-        assert await write(caller, method, *ALICE, RETRY) == "unknown"
+        assert await write(caller, method, *ALICE, RETRY, ("idempotency-key", "k")) == "no"
     assert len(caller.backend.received) == 2 * len(WRITES)
+
+
+async def test_a_retried_admin_call_runs_only_if_it_has_no_side_effects(caller):
+    error = await caller.refusal("RotateSecrets", b"", service=ADMIN, metadata=(*ALICE, RETRY))
+    assert (info_of(error).reason, info_of(error).metadata["applied"]) == ("OUTCOME_UNKNOWN", "unknown")
+    await caller.unary("GetStatus", b"", admin_pb2.GetStatusResponse, service=ADMIN, metadata=(*ALICE, RETRY))
+    assert [method for method, _ in caller.backend.admin_calls] == ["GetStatus"]
+
+
+@pytest.mark.parametrize("method", ["Session", "Sessions"])
+async def test_a_retried_stream_does_not_repeat_an_increment(caller, method):
+    frame = wire.SessionRequest(open={"session": SESSION}, operations=[operation(1, add=wire.Add(tally="likes", amount=1))])
+    if method == "Sessions":
+        frame = wire.SessionsRequest(users=[{"user": 1, "principal": "alice@acme", "request": frame}])
+    stream = caller.channel.stream_stream(f"/cluster.v1.DocumentService/{method}")
+    _, info = await ending_of(stream(iter([frame.SerializeToString()]), metadata=(*ALICE, RETRY)))
+    assert info.reason == "OUTCOME_UNKNOWN"
+    assert not caller.backend.received
 
 
 async def test_a_retry_with_a_key_trusts_only_a_stored_outcome(caller):
