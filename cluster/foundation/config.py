@@ -715,7 +715,8 @@ class NodeConfig:
         _OPTIONAL_PATH,
         "A file that contains the output of `moot secrets create`. All nodes of a new secure cluster need the same secrets. "
         "After its first start, a node uses the file only if the secrets in it are newer than those that the node has stored. "
-        "You can therefore use the file to update a node that was offline while the secrets were rotated.",
+        "You can therefore use the file to update a node that was offline while the secrets were rotated. A node of a "
+        "plain cluster does not start with this setting.",
         change=NEW_NODE,
         default="",
     )
@@ -770,8 +771,8 @@ class NodeConfig:
         MAY_DIFFER,
         Choice(("off", "on")),
         "Whether you accept that other machines can reach this node although its cluster is plain, and therefore has no "
-        "authentication. `on` suppresses the warning that the node otherwise logs. It also stops the value `on` of `init` "
-        "from making a new cluster secure.",
+        "authentication. With `off`, a plain node or router starts only if `host` and `advertise` are loopback addresses. `on` "
+        "also stops the value `on` of `init` from making a new cluster secure.",
         default="off",
     )
     principal_streams_max: int = _setting(

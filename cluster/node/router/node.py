@@ -35,6 +35,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import ask_until_answered, named_addresses
 from cluster.node.membership.join_client import JoinResponse
+from cluster.node.membership.plain_cluster import check_may_be_plain
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode
@@ -140,6 +141,7 @@ class RouterNode:
 
     def _load_keys(self) -> RouterKeys | None:
         if not self.config.router_credential:
+            check_may_be_plain(self.config, "join a secure cluster with a `router_credential`")
             return None
         from cluster.node.router.security import RouterKeys
 

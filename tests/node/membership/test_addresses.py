@@ -72,8 +72,8 @@ async def test_a_node_with_peers_does_not_start_without_an_advertised_address(tm
 @pytest.mark.usefixtures("no_peers")
 async def test_a_node_keeps_its_address_when_later_starts_do_not_name_it(tmp_path: Path) -> None:
     listed = (InitialNode(NodeId("n1"), "one", 4, 5, 6), InitialNode(NodeId("n2"), "two", 1, 2, 3))
-    await boot(configured(tmp_path / "d", host="0.0.0.0", initial_nodes=listed, replication_factor=1))
-    again = await boot(configured(tmp_path / "d", host="0.0.0.0"))
+    await boot(configured(tmp_path / "d", host="0.0.0.0", insecure="on", initial_nodes=listed, replication_factor=1))
+    again = await boot(configured(tmp_path / "d", host="0.0.0.0", insecure="on"))
     assert again.config.advertised_host == "two"
 
 
@@ -82,7 +82,7 @@ async def test_a_newcomer_is_registered_under_its_advertised_address(tmp_path: P
     async with a_cluster(tmp_path, host="0.0.0.0", insecure="on", advertise="127.0.0.1") as (n1, address):
         assert known(n1, "n1").host == "127.0.0.1"
         assert n1.gossip.core.own.address.host == "127.0.0.1"
-        await boot(configured(tmp_path / "d", host="0.0.0.0", advertise="127.0.0.2", join=(address,)))
+        await boot(configured(tmp_path / "d", host="0.0.0.0", insecure="on", advertise="127.0.0.2", join=(address,)))
         assert known(n1, "n2").host == "127.0.0.2"
         kept = load_cluster_file(tmp_path / "d")
         assert kept is not None

@@ -444,30 +444,16 @@ async def test_clients_of_a_secure_cluster_need_tls_and_a_token(tmp_path: Path) 
             assert refused.value.code() is grpc.StatusCode.UNAUTHENTICATED
 
 
-async def test_a_directory_that_began_without_secrets_stays_plain_and_says_so(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    file = tmp_path / "moot.secrets"
-    file.write_text(Secrets.create().encode())
-    assert (await boot(configured(tmp_path / "d", init="on"))).credentials is None
-    assert (await boot(configured(tmp_path / "d", secrets_file=str(file)))).credentials is None
-    assert "stays plain" in caplog.text
-    assert not (tmp_path / "d" / SECRETS).exists()
-
-
 @pytest.mark.parametrize("missing", [SECRETS, f"{SECRETS}/cluster.json"])
-async def test_a_node_of_a_secure_cluster_does_not_start_without_its_secrets(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, missing: str
-) -> None:
+async def test_a_node_of_a_secure_cluster_does_not_start_without_its_secrets(tmp_path: Path, missing: str) -> None:
     """As after a restored backup that lacks them. A plain node would ask nobody for a token."""
     async with a_cluster(tmp_path, init="secure"):
         pass
     (tmp_path / "moot.secrets").write_bytes((tmp_path / "n1" / SECRETS / "cluster.json").read_bytes())
     (tmp_path / "n1" / missing).rename(tmp_path / "away")
-    for settings in ({}, {"init": "secure"}, {"secrets_file": str(tmp_path / "moot.secrets")}):
+    for settings in ({}, {"init": "secure"}, {"advertise": "n1.example"}, {"secrets_file": str(tmp_path / "moot.secrets")}):
         with pytest.raises(StorageDamaged, match="secrets are missing"):
             await boot(configured(tmp_path / "n1", "n1", **settings))
-    assert "stays plain" not in caplog.text
     (tmp_path / "away").rename(tmp_path / "n1" / missing)
     assert (await boot(configured(tmp_path / "n1", "n1"))).credentials is not None
 
