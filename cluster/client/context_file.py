@@ -26,6 +26,7 @@ from typing import Any, Final
 
 from cluster.client.trust import cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
+from cluster.foundation.durable_files import sync_file
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
 
@@ -161,7 +162,7 @@ class Context:
             with os.fdopen(descriptor, "w", encoding="utf-8") as file:
                 file.write(self.encode())
                 file.flush()
-                os.fsync(file.fileno())  # otherwise a power failure could leave an empty file
+                sync_file(file.fileno())  # otherwise a power failure could leave an empty file
             draft.replace(path)
         except BaseException:
             draft.unlink(missing_ok=True)

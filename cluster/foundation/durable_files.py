@@ -1,9 +1,15 @@
-"""Atomic, durable replacement of files: after a crash, a file has either its old or its new content."""
+"""Durable files: the one function that syncs them, and atomic replacement, after which a file has its old or its new content.
+
+On macOS, fsync only passes data to the drive, whose cache may lose or reorder it in a power failure. `F_FULLFSYNC` also flushes
+that cache, and with it everything that was synced on the same drive before.
+"""
 
 from __future__ import annotations
 
 import errno
+import importlib
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +17,32 @@ from typing import BinaryIO, Final
 
 FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 """An exceeded quota counts as a full disk."""
+_UNSUPPORTED: Final = (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL)
+"""The errors of a file system without `F_FULLFSYNC`, such as a network share."""
+_macos_fcntl = importlib.import_module("fcntl") if sys.platform == "darwin" else None  # clients also run where it is missing
+
+
+def needs_full_sync() -> bool:
+    """Whether a plain fsync, such as RocksDB's, leaves data in the drive's cache until the next `sync_file`."""
+    return _macos_fcntl is not None
+
+
+def sync_file(descriptor: int, *, data_only: bool = False) -> None:
+    """Make an open file or directory durable. Raises OSError, after which it is unknown which writes are durable.
+
+    data_only: whether the file's timestamps may be lost.
+    """
+    if _macos_fcntl is not None:
+        try:
+            _macos_fcntl.fcntl(descriptor, _macos_fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # a second attempt would hide the loss
+                raise
+            os.fsync(descriptor)
+    elif data_only:
+        os.fdatasync(descriptor)
+    else:
+        os.fsync(descriptor)
 
 
 def replace_file(path: Path, data: bytes) -> None:
@@ -29,7 +61,7 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
         with os.fdopen(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
     except BaseException:
         draft.unlink(missing_ok=True)
         raise
@@ -38,9 +70,9 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
 
 
 def sync_directory(path: Path) -> None:
-    """Fsync a directory, so that its entries are durable. Raises OSError."""
+    """Sync a directory, so that its entries are durable. Raises OSError."""
     directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(directory)
+        sync_file(directory)
     finally:
         os.close(directory)

@@ -20,6 +20,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Final
 
+from cluster.foundation.durable_files import sync_file
+
 NO_LINKS: Final = frozenset((errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
 """The error codes of file systems that do not support hard links."""
 DRAFTS_KEPT_S: Final = 600.0
@@ -113,7 +115,7 @@ def _draft(folder: Path, body: bytes) -> Iterator[Path]:
         with staged.open("wb") as file:
             file.write(body)
             file.flush()
-            os.fsync(file.fileno())  # otherwise a power loss could keep the name but lose the contents
+            sync_file(file.fileno())  # otherwise a power loss could keep the name but lose the contents
         yield staged
     finally:
         staged.unlink(missing_ok=True)

@@ -24,7 +24,7 @@ from urllib.parse import unquote
 
 from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
 from cluster.foundation.config import ARCHIVE
-from cluster.foundation.durable_files import sync_directory
+from cluster.foundation.durable_files import sync_directory, sync_file
 from cluster.foundation.private_directories import tighten
 from cluster.foundation.text_files import MARKS, json_of
 from cluster.node.archive.directory_store import DirectoryStore, create_file
@@ -330,7 +330,7 @@ class ObjectStore:
         tighten(path)
         try:
             with path.open("rb") as file:
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
             for folder in path.relative_to(self._root).parents:
                 sync_directory(self._root / folder)
                 if folder.name:  # the user manages the root's permissions

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import StorageFull
-from cluster.foundation.durable_files import sync_directory
+from cluster.foundation.durable_files import sync_directory, sync_file
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.wal.links import rename_log
 from cluster.shard.storage.wal.recovery import Truncation, apply_cuts, by_age, encode_batch, payloads, walk_log
@@ -144,7 +144,7 @@ class ReserveLog:
 
     def sync(self) -> None:
         """Make all writes so far durable. Raises OSError."""
-        os.fdatasync(self._file)
+        sync_file(self._file, data_only=True)
 
     def database_closed(self) -> None:
         """Truncate the previous log again, because RocksDB may have restored its old length when it closed."""

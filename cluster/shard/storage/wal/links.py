@@ -17,7 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.foundation.durable_files import sync_directory
+from cluster.foundation.durable_files import needs_full_sync, sync_directory
 from cluster.foundation.logs import log_event
 from cluster.shard.storage.wal.recovery import by_age
 
@@ -91,9 +91,8 @@ class WalLinks:
 
             if self._inodes:  # a directory without any log does not open
                 unlink = os.unlink if wait else _unlink_in_background
-                for link in _list_numbered_files(self._directory, LINK):
-                    if int(link.stem) < oldest:
-                        unlink(link)
+                obsolete = [link for link in _list_numbered_files(self._directory, LINK) if int(link.stem) < oldest]
+                _unlink_obsolete(obsolete, unlink)
 
     def delete_obsolete(self) -> None:
         """Durably delete the obsolete logs and their links, without waiting for RocksDB. Raises OSError.
@@ -167,8 +166,15 @@ def rename_log(log: Path, target: Path) -> Path:
 def unlink_flushed(directory: Path) -> None:
     """Update the links of a database that flushed everything as it closed."""
     if link_logs(directory):
-        for link in _orphans(directory):
-            link.unlink()
+        _unlink_obsolete(_orphans(directory), os.unlink)
+
+
+def _unlink_obsolete(links: list[Path], unlink: Callable[[Path], None]) -> None:
+    """Remove the last names of flushed logs, once the table files that replace them have left the drive's cache."""
+    if links and needs_full_sync():
+        sync_directory(links[0].parent)
+    for link in links:
+        unlink(link)
 
 
 def _orphans(directory: Path) -> list[Path]:

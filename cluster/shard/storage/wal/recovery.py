@@ -35,6 +35,7 @@ from pathlib import Path
 import google_crc32c
 
 from cluster.errors import StorageDamaged
+from cluster.foundation.durable_files import sync_file
 
 BLOCK_BYTES = 32 * 1024
 SECTOR_BYTES = 512
@@ -146,7 +147,7 @@ def apply_cuts(cuts: list[Truncation]) -> None:
         log = os.open(cut.path, os.O_WRONLY | os.O_CLOEXEC)
         try:
             os.ftruncate(log, cut.size)
-            os.fsync(log)
+            sync_file(log)
         finally:
             os.close(log)
 
