@@ -1,4 +1,4 @@
-"""Checks that no document expires within its period of a message or a viewer."""
+"""Checks that no document expires within its period of a message, a read or a viewer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets documents expire and delete themselves while viewers come and go and nodes crash."""
+"""Lets documents expire and delete themselves while readers and viewers come and go and nodes crash."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from chaos import documents
 from chaos.checkers.endings import PERIOD_MS, SPACE, Expiries
 from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
-from chaos.sim.clients import SessionClient
+from chaos.sim.clients import SessionClient, UnaryCall
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.randomness import Streams
 from cluster.foundation.session.client_events import Answered, ArgumentsRefused, Changed, WatchClosed, WatchEnded, WatchOpened
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Consistency, Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from chaos.sim.scenario import Scenario
@@ -27,6 +27,7 @@ SOURCE: Final = Path(documents.__file__).with_name("party.py")
 WATCHED: Final = ("hall", "left0", "left1")
 """The first is watched to the end, and receives the messages of the documents that delete themselves."""
 ROUNDS: Final = 4
+POLLS: Final = 6
 VIEWER: Final = 900
 
 
@@ -51,7 +52,7 @@ class _Viewer(SessionClient):
 
 
 class ExpiryPhase(FinalPhase):
-    """A simulated application whose rooms are watched, used, finished or abandoned."""
+    """A simulated application whose rooms are watched, read, used, finished or abandoned."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world, "endings", SPACE)
@@ -80,8 +81,22 @@ class ExpiryPhase(FinalPhase):
             raise Violation("endings", f"{ROUNDS} documents sent a last message, but {cheers} arrived")
         for key in (hall, *left):
             viewer.leave(key)
+        self._poll("polled")
         self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms])
         world.marks["documents_expired"] += 1
+
+    def _poll(self, key: str) -> None:
+        """Keep a document for two periods with reads alone, which any replica may serve."""
+        world = self._world
+        self._create(key)
+        consistency = self._source.choice((Consistency.LINEARIZABLE, Consistency.AT_LEAST))
+        for _ in range(POLLS):
+            self._expiries.used_ms[key] = world.now_ms
+            replies: list[Reply] = []
+            read = Operation(0, Kind.READ, SPACE, key, "reader@sim", consistency=consistency, epoch=1, index=1)
+            UnaryCall(world, self._source, read, replies.append).start()
+            self._succeeded(f"READ of {key}", replies)
+            world.run_until(world.now_ms + 2 * PERIOD_MS / POLLS, lambda: False, PERIOD_MS)
 
     def _create(self, key: str) -> None:
         self._expiries.used_ms[key] = self._world.now_ms

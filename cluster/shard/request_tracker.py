@@ -176,6 +176,7 @@ class RequestTracker:
     ) -> list[tuple[StreamKey, list[Operation]]]:
         """Handle the operations that are not commands, and return the commands."""
         self._only_commands = True
+        self._replica.reader.time_ms = time_ms
         commands: list[tuple[StreamKey, list[Operation]]] = []
         orders = sum(operation.kind == Kind.WORK for _, operations in arrived for operation in operations)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from random import Random
 from types import ModuleType
 
 import pytest
@@ -12,6 +13,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied
 from cluster.shard.storage.engine import Family
 from cluster.simulate import Simulation
+from tests.seeds import seeds
 from tests.simulate.conftest import Define
 from tests.simulate.lifetimes import HOUR, MOMENT, assert_ends_after
 
@@ -120,15 +122,32 @@ def test_last_messages_outlast_a_restart_and_the_retention(code: ModuleType, roo
     assert room.node.document(room.document).epoch == 0
 
 
-def test_messages_restart_the_period_but_alarms_reads_and_denied_callers_do_not(room: Simulation) -> None:
+def test_messages_restart_the_period_but_alarms_and_denied_callers_do_not(room: Simulation) -> None:
     room.advance(HOUR / 2)
     room.visitor("ann@acme").cheer()
     room.advance(HOUR / 2)
-    room.visitor("ann@acme").view()
-    for attempt in (room.visitor("stranger@acme").cheer, room.visitor("stranger@acme").watch):
+    stranger = room.visitor("stranger@acme")
+    for attempt in (stranger.cheer, stranger.view, stranger.watch):
         with pytest.raises(PermissionDenied):
             attempt()
     assert_ends_after(room, HOUR / 2)
+
+
+@pytest.mark.parametrize("seed", seeds(range(3)))
+def test_a_document_outlives_its_last_read_by_its_period_and_few_reads_are_logged(define: Define, seed: int) -> None:
+    random, period = Random(seed), 30 * HOUR  # a restart renews only the periods that are about to end
+    room = define(ROOM.replace("hours=1", "hours=30").replace("minutes=25", "days=25")).Room.simulate()
+    ann = room.visitor("ann@acme")
+    for _ in range(2):
+        room.advance(period * random.uniform(0.5, 0.95))
+        for _ in range(5):
+            ann.view()
+            room.advance(period / 100)
+            random.choice([ann.cheer, room.restart, ann.view])()
+    ann.view()
+    room.restart()
+    assert [row["kind"] for row in room.history()["commands"]].count("renew") == 2
+    assert_ends_after(room, period + period / 10 - period * 5 / 100)
 
 
 def test_viewers_cost_two_commands_however_long_they_stay(room: Simulation) -> None:

@@ -1,7 +1,7 @@
 """Ends documents that delete themselves or expire, and maintains their `Lifetime`.
 
 An ended document leaves a tombstone, which delivers its remaining messages and is then purged with its history. Only the leader
-knows a document's viewers, so it reports them with RENEW (`cluster.shard.proposals.expiry`).
+knows a document's viewers and readers, so it reports them with RENEW (`cluster.shard.proposals.expiry`).
 
 Invariant: EXPIRE has no effect unless the log itself shows a whole period without use. A stale proposal is therefore harmless.
 """
@@ -18,7 +18,7 @@ from cluster.errors import InvalidRequest, NotArmed
 from cluster.shard.apply.run import Run, check_usable
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import RULES, TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.entries import RULES, TIME_PRINCIPAL, CommandKind, LogCommand, Rules
 from cluster.shard.model.lifetime import Lifetime
 
 _BACKGROUND: Final = frozenset(
@@ -93,7 +93,7 @@ def expire(live: LiveDocument, run: Run) -> Outcome:
     return live.instance.expire(run.invocation(live))
 
 
-def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: int) -> None:
+def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: int, rules: Rules) -> None:
     """Update the document's lifetime after any command, or the time from which its tombstone is retained."""
     before = live.lifetime
     if live.instance is None:
@@ -104,8 +104,10 @@ def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: in
         live.lifetime = None
     elif before is None:
         live.lifetime = Lifetime(period_ms, now_ms)
+    elif not _is_use(command, outcome) or (rules.keeps_renewals and now_ms < before.used_ms):
+        live.lifetime = Lifetime(period_ms, before.used_ms, before.watched)
     else:
-        live.lifetime = Lifetime(period_ms, now_ms if _is_use(command, outcome) else before.used_ms, before.watched)
+        live.lifetime = Lifetime(period_ms, now_ms, before.watched)
 
 
 def _is_use(command: LogCommand, outcome: Outcome) -> bool:

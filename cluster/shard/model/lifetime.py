@@ -9,7 +9,7 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
     """How long a document may stay idle, and since when it has been.
 
     period_ms: the `delete_after` of its code, repeated here so that a checkpoint can be indexed without the code.
-    used_ms: when the period last started, in Unix milliseconds.
+    used_ms: when the period last started, in Unix milliseconds. After a read, it is in the future, and so covers later reads.
     watched: whether the last leader to report on the document's viewers had any. If so, the document cannot expire.
     """
 
@@ -21,6 +21,11 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
     def ends_ms(self) -> int:
         """When the period ends."""
         return self.used_ms + self.period_ms
+
+    @property
+    def read_lead_ms(self) -> int:
+        """How long after a read the period restarts. Any number of reads thus cost at most ten commands per period."""
+        return self.period_ms // 10
 
 
 def first_due_ms(alarm_ms: int | None, lifetime: Lifetime | None) -> int | None:

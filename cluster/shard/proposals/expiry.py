@@ -4,6 +4,9 @@ The end of a document's period is indexed like an alarm, so `Alarms` does the sc
 Every watch ends at the leader, which logs the arrival of a document's first viewer and the departure of its last. A successor
 therefore knows which documents had viewers, and a document that stays watched needs no further commands.
 
+A read restarts the period a little in the future (`Lifetime.read_lead_ms`). Further reads until then need no command, and no
+memory that an eviction or a leader change could lose.
+
 Invariant: in doubt, the period restarts. The restart is logged, so that the next leader does not inherit the doubt.
 """
 
@@ -36,7 +39,7 @@ OVERDUE_MS: Final = 60_000
 class Expiry:
     """One leader's knowledge about the use of expiring documents that is not in the log yet."""
 
-    __slots__ = ("_began_ms", "_fanout", "_metadata", "_programs", "_viewed")
+    __slots__ = ("_began_ms", "_fanout", "_metadata", "_programs", "_read", "_viewed")
 
     def __init__(self, fanout: Fanout, metadata: MetadataCache, programs: ProgramCache) -> None:
         self._fanout = fanout
@@ -46,6 +49,8 @@ class Expiry:
         """The shard's time since which this leader has seen all viewers."""
         self._viewed: dict[Name, int] = NO_ENTRIES
         """When each document last had a viewer, until its lifetime reflects that."""
+        self._read: dict[Name, int] = NO_ENTRIES
+        """The same for reads."""
 
     @property
     def has_visits(self) -> bool:
@@ -53,26 +58,29 @@ class Expiry:
         return bool(self._fanout.visited)
 
     def take_visits(self, time_ms: int) -> list[Name]:
-        """Return the documents that gained their first viewer or lost their last. Call this at the start of every step."""
+        """Return the documents in `Fanout.visited`. Call this at the start of every step."""
         self._began_ms = self._began_ms or time_ms
-        names = list(self._fanout.visited)
+        visited = self._fanout.visited
         self._fanout.visited = NO_ENTRIES
-        if names:
+        if visited:
             self._viewed = self._viewed or {}
-            self._viewed.update(dict.fromkeys(names, time_ms))
-        return names
+            self._read = self._read or {}
+            self._viewed.update(dict.fromkeys(visited, time_ms))
+            self._read.update({name: time_ms for name, is_read in visited.items() if is_read})
+        return list(visited)
 
     def was_viewed(self, name: Name) -> bool:
-        """Return whether a document has or had a viewer that its lifetime may not reflect."""
-        return name in self._fanout.documents or name in self._viewed
+        """Return whether a document has or had a viewer or reader that its lifetime may not reflect."""
+        return name in self._fanout.documents or name in self._viewed or name in self._fanout.visited
 
     def due_ms(self, live: LiveDocument) -> int | None:
         """Return when a document next needs a command, whether for its lifetime or for an alarm or ask."""
         lifetime = None if live.frozen else live.lifetime
         if lifetime is not None and self._is_stale(live.id, lifetime):
-            return lifetime.used_ms  # which has passed
+            return min(lifetime.used_ms, self._viewed.get(live.id, self._began_ms))  # which has passed
         if self._viewed:
             self._viewed.pop(live.id, None)
+            self._read.pop(live.id, None)
         if lifetime is None or live.id in self._fanout.documents:
             return live.due_ms
         return first_due_ms(live.due_ms, lifetime)
@@ -84,7 +92,8 @@ class Expiry:
         if lifetime is None:
             return None
         if self._is_stale(live.id, lifetime):
-            return endings.renewal(live, time_ms, watched=watched)
+            lead_ms = lifetime.read_lead_ms if self._has_new_read(live.id, lifetime) else 0
+            return endings.renewal(live, time_ms + lead_ms, watched=watched)
         if watched or time_ms < lifetime.ends_ms:
             return None
         if time_ms > lifetime.ends_ms + OVERDUE_MS:
@@ -101,10 +110,15 @@ class Expiry:
         return None if endings.has_debts(live) else endings.expiry(live)
 
     def _is_stale(self, name: Name, lifetime: Lifetime) -> bool:
-        """Whether this leader has seen viewers arrive or leave that the lifetime does not reflect."""
+        """Whether this leader has seen reads, or viewers arrive or leave, that the lifetime does not reflect."""
+        if self._has_new_read(name, lifetime):
+            return True
         if name in self._fanout.documents:
             return not lifetime.watched
         return name in self._viewed and (lifetime.watched or lifetime.used_ms < self._viewed[name])
+
+    def _has_new_read(self, name: Name, lifetime: Lifetime) -> bool:
+        return lifetime.used_ms < self._read.get(name, 0)
 
     def _was_interrupted(self, lifetime: Lifetime) -> bool:
         return lifetime.used_ms < self._began_ms and lifetime.ends_ms < self._began_ms + SETTLING_MS

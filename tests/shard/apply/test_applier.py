@@ -28,6 +28,7 @@ from cluster.shard.model.entries import (
     Entry,
     ExtendedEntry,
     Isolation,
+    Rules,
     VerdictEntry,
     decode_first_row,
     decode_row,
@@ -130,7 +131,7 @@ def test_the_tombstone_of_an_ended_document_is_timed_unless_it_is_erased() -> No
     live = parts.live("a")
     for deletes, lifetime, ended_ms, erased_ms in product([False, True], [None, Lifetime(1, 1)], [0, 3], [0, 4]):
         live.lifetime, live.ended_ms, live.erased_ms = lifetime, ended_ms, erased_ms
-        endings.settle(live, parts.add("a", 1), Outcome(Code.OK, b"", deletes=deletes), 9)
+        endings.settle(live, parts.add("a", 1), Outcome(Code.OK, b"", deletes=deletes), 9, Rules())
         assert (live.lifetime, live.ended_ms) == (None, 9 if any([deletes, lifetime, ended_ms]) and not erased_ms else 0)
 
 

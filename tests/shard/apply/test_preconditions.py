@@ -38,7 +38,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, decode_record
-from cluster.shard.model.entries import SEMANTICS, CommandKind, LogCommand, principal_of
+from cluster.shard.model.entries import SEMANTICS, CommandKind, LogCommand, Rules, principal_of
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.system.program import bundle_hash
@@ -191,7 +191,7 @@ def test_only_an_admitted_use_restarts_the_period(parts: Parts, monkeypatch: pyt
         (endings.renewal(live, 0), Outcome(Code.OK, b""), False),
     ]:
         live.lifetime = Lifetime(7, 5)
-        endings.settle(live, msgpack.decode(msgpack.encode(command), type=LogCommand), outcome, 9)
+        endings.settle(live, msgpack.decode(msgpack.encode(command), type=LogCommand), outcome, 9, Rules())
         assert live.lifetime == Lifetime(7, 9 if is_use else 5, False)
 
 

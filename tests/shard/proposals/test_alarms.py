@@ -244,7 +244,7 @@ def test_the_first_and_the_last_viewer_are_logged_and_a_viewer_withdraws_a_queue
     (deletion,) = leader.run(101)
     assert (deletion, leader.task.is_stale(deletion)) == (endings.expiry(live), False)
 
-    leader.fanout.documents, leader.fanout.visited = {live.id}, {live.id: None, ("shop", "elsewhere"): None}
+    leader.fanout.documents, leader.fanout.visited = {live.id}, {live.id: False, ("shop", "elsewhere"): False}
     assert (leader.task.deadline_ms, leader.task.at_rest) == (-math.inf, False)
     assert (leader.run(102), leader.task.is_stale(deletion)) == ([], True)
 
@@ -255,7 +255,7 @@ def test_the_first_and_the_last_viewer_are_logged_and_a_viewer_withdraws_a_queue
     leader.conclude(arrival)
     assert leader.task.due_ms == math.inf
 
-    leader.fanout.documents, leader.fanout.visited = set(), {live.id: None}
+    leader.fanout.documents, leader.fanout.visited = set(), {live.id: False}
     assert (leader.run(500), leader.task.is_stale(deletion)) == ([endings.renewal(live, 500)], True)
     live.lifetime = Lifetime(100, 500)
     leader.conclude(arrival)
