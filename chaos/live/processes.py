@@ -18,10 +18,10 @@ import psutil
 from chaos.live.pauses import Fault
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_path
-from cluster.documents.deploy.checks.wider_access import ACCESS
-from cluster.errors import ClusterError, CodeMissing, InvalidBundle
+from cluster.errors import ClusterError, CodeMissing
 from cluster.foundation.command_errors import CommandFailed
 from cluster.foundation.config import SHARDS_DEFAULT
+from cluster.foundation.consent import consenting
 from cluster.foundation.session.client_events import Settings
 from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, describe_exit, last_words
@@ -108,16 +108,12 @@ async def deploy_to(
 
     consents: deploy even if the new code drops fields or has other effects that need consent, but not if it rejects messages.
     """
-    force = False
     async with operator as client:
+        admin = partial(consenting, client.admin) if consents else client.admin
         for retries_left in reversed(range(12)):
             try:
-                await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=consents, force=force)
+                await admin("DeploySpace", space=space, bundle=bundle)
                 break
-            except InvalidBundle as error:
-                if not (consents and retries_left and error.details.get("first") == ACCESS):
-                    raise
-                force = True
             except CodeMissing:  # on a busy machine, compiling takes longer than a node waits
                 if not retries_left:
                     raise

@@ -13,6 +13,7 @@ target_cluster.py    resolves a command's cluster and credentials
 target_options.py    the shared options that select a cluster
 selection.py         adds those options to suggested commands
 cluster_calls.py     `Cluster`, through which a command calls its cluster
+consent.py           shows the plans of a command, and obtains the user's consent
 finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options
 launcher.py          the process from which the nodes of a local cluster are forked

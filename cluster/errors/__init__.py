@@ -529,6 +529,15 @@ class ForeignArchive(RejectedError):
     """
 
 
+class ConsentRequired(RejectedError):
+    """The operation would lose data or widen access, and the request does not consent to its current plan.
+
+    After its first line, the message has one line for each effect. `GetPlan` returns all of them if the message is truncated.
+    digest: the digest of the plan. To accept the plan, repeat the request with this value in `consent`.
+    kinds: the comma-separated kinds of the effects.
+    """
+
+
 class InvalidSetting(RejectedError):
     """The space setting does not exist, or its value is not valid.
 

@@ -8,6 +8,7 @@ security/               the secrets, certificates and tokens of a secure cluster
 config.py               node configuration
 environment.py          the environment variables of Kubernetes and OpenTelemetry
 access.py               the access control state of a secure cluster
+consent.py              the plans of operations that can lose data or widen access
 guests.py               the tokens and principals of guests
 payloads.py             the types of the bytes that replies, deltas and events may carry
 logs.py                 structured logging, as text or JSON

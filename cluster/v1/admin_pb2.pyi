@@ -13,6 +13,10 @@ of the metadata is up to date.
 
 To address a specific node, set the request metadata `moot-node: n2`, and the gateway forwards the call to that node. Errors
 have the format that documents.proto describes.
+
+A method whose request has the field `consent` can lose data or widen access. The node first computes a plan, which lists
+those effects. If there are any, the call fails with FAILED_PRECONDITION (reason CONSENT_REQUIRED) and changes nothing. Review
+the plan, and repeat the call with its digest in `consent`. If the plan has changed meanwhile, the call fails in the same way.
 """
 
 from cluster.v1 import documents_pb2 as _documents_pb2
@@ -989,19 +993,23 @@ class GiveUpRetiredCopiesRequest(_message.Message):
 
     NODE_ID_FIELD_NUMBER: _builtins.int
     SHARD_ID_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that has the copies. It must be the serving node."""
     shard_id: _builtins.int
     """The shard of the copies."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     def __init__(
         self,
         *,
         node_id: _builtins.str = ...,
         shard_id: _builtins.int = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["node_id", b"node_id", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "node_id", b"node_id", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3477,6 +3485,142 @@ class WhereResponse(_message.Message):
 Global___WhereResponse: _TypeAlias = WhereResponse  # noqa: Y015
 
 @_typing.final
+class GetPlanRequest(_message.Message):
+    """Request message for `AdminService.GetPlan`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DEPLOY_SPACE_FIELD_NUMBER: _builtins.int
+    ROLLBACK_SPACE_FIELD_NUMBER: _builtins.int
+    DELETE_SPACE_FIELD_NUMBER: _builtins.int
+    CONFIGURE_SPACE_FIELD_NUMBER: _builtins.int
+    ADD_AUTHORITY_FIELD_NUMBER: _builtins.int
+    GIVE_UP_RETIRED_COPIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def deploy_space(self) -> Global___DeploySpaceRequest:
+        """A deployment."""
+
+    @_builtins.property
+    def rollback_space(self) -> Global___RollbackSpaceRequest:
+        """A rollback."""
+
+    @_builtins.property
+    def delete_space(self) -> Global___DeleteSpaceRequest:
+        """The deletion of a space."""
+
+    @_builtins.property
+    def configure_space(self) -> Global___ConfigureSpaceRequest:
+        """A change to the settings of a space."""
+
+    @_builtins.property
+    def add_authority(self) -> Global___AddAuthorityRequest:
+        """A change to an authority."""
+
+    @_builtins.property
+    def give_up_retired_copies(self) -> Global___GiveUpRetiredCopiesRequest:
+        """The deletion of retired copies."""
+
+    def __init__(
+        self,
+        *,
+        deploy_space: Global___DeploySpaceRequest | None = ...,
+        rollback_space: Global___RollbackSpaceRequest | None = ...,
+        delete_space: Global___DeleteSpaceRequest | None = ...,
+        configure_space: Global___ConfigureSpaceRequest | None = ...,
+        add_authority: Global___AddAuthorityRequest | None = ...,
+        give_up_retired_copies: Global___GiveUpRetiredCopiesRequest | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_call: _TypeAlias = _typing.Literal["deploy_space", "rollback_space", "delete_space", "configure_space", "add_authority", "give_up_retired_copies"]  # noqa: Y015
+    _WhichOneofArgType_call: _TypeAlias = _typing.Literal["call", b"call"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_call) -> _WhichOneofReturnType_call | None: ...
+
+Global___GetPlanRequest: _TypeAlias = GetPlanRequest  # noqa: Y015
+
+@_typing.final
+class GetPlanResponse(_message.Message):
+    """Response message for `AdminService.GetPlan`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PLAN_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def plan(self) -> Global___OperationPlan:
+        """The plan of the call."""
+
+    def __init__(
+        self,
+        *,
+        plan: Global___OperationPlan | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetPlanResponse: _TypeAlias = GetPlanResponse  # noqa: Y015
+
+@_typing.final
+class OperationPlan(_message.Message):
+    """The effects of a call that need consent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DIGEST_FIELD_NUMBER: _builtins.int
+    EFFECTS_FIELD_NUMBER: _builtins.int
+    digest: _builtins.str
+    """The value for the call's `consent`. It identifies the call, the state from which the plan was computed, and the effects.
+    Empty if the call would change nothing.
+    """
+    @_builtins.property
+    def effects(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlanEffect]:
+        """The effects. If there are none, the call needs no consent."""
+
+    def __init__(
+        self,
+        *,
+        digest: _builtins.str = ...,
+        effects: _abc.Iterable[Global___PlanEffect] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "effects", b"effects"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OperationPlan: _TypeAlias = OperationPlan  # noqa: Y015
+
+@_typing.final
+class PlanEffect(_message.Message):
+    """A loss of data, a widening of access, or another effect that needs consent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """What is at risk, such as `fields`, `data`, `access` or `breakage`."""
+    text: _builtins.str
+    """A human-readable description."""
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        text: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "text", b"text"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlanEffect: _TypeAlias = PlanEffect  # noqa: Y015
+
+@_typing.final
 class DeploySpaceRequest(_message.Message):
     """Request message for `AdminService.DeploySpace`."""
 
@@ -3515,6 +3659,7 @@ class DeploySpaceRequest(_message.Message):
     RESTAMP_FIELD_NUMBER: _builtins.int
     DEPLOYED_WITH_FIELD_NUMBER: _builtins.int
     PRECEDES_DEPLOYMENT_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -3522,11 +3667,11 @@ class DeploySpaceRequest(_message.Message):
     check_only: _builtins.bool
     """If true, the call only validates the deployment and reports its effect."""
     force: _builtins.bool
-    """If true, the code is deployed even if it would reject messages that the previous version accepts, show a field to more
-    viewers, stop sharing a policy, break a link between spaces, or give a name of the typed service to another member.
+    """If true, the code is not checked against the messages that the previous version accepts, or against the links between
+    spaces. It does not replace `consent`.
     """
     drop_fields: _builtins.bool
-    """Whether to allow code that removes fields in which documents hold data. If false, such a deployment is rejected."""
+    """Ignored. Use `consent`."""
     as_stored: _builtins.bool
     """Whether to accept a bundle in the format of an earlier release, as an import or a fork must. Such code is suspended unless
     an upgrade is unfinished.
@@ -3537,6 +3682,8 @@ class DeploySpaceRequest(_message.Message):
     """
     precedes_deployment: _builtins.bool
     """With `check_only`, whether to fail if the cluster accepts no deployment yet, because an upgrade is unfinished."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleFile]:
         """The files of the bundle. The node that receives the call converts them to the canonical encoding."""
@@ -3575,10 +3722,11 @@ class DeploySpaceRequest(_message.Message):
         restamp: _builtins.bool = ...,
         deployed_with: _abc.Iterable[_builtins.str] | None = ...,
         precedes_deployment: _builtins.bool = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "precedes_deployment", b"precedes_deployment", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "consent", b"consent", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "precedes_deployment", b"precedes_deployment", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3656,6 +3804,7 @@ class DeploySpaceResponse(_message.Message):
     CHANGED_FIELD_NUMBER: _builtins.int
     FIELDS_DROPPED_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
     """Whether this call changed anything."""
     @_builtins.property
@@ -3668,9 +3817,11 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The effects that `force` and `drop_fields` accept, followed by warnings, such as for a name in the view that the new code
-        removes. With `check_only`, it has the data that would be lost even without `drop_fields`.
-        """
+        """Warnings, such as for a name in the view that the new code removes."""
+
+    @_builtins.property
+    def plan(self) -> Global___OperationPlan:
+        """With `check_only`, the plan of the deployment, as GetPlan would return it."""
 
     def __init__(
         self,
@@ -3679,10 +3830,11 @@ class DeploySpaceResponse(_message.Message):
         changed: _builtins.bool = ...,
         fields_dropped: _abc.Iterable[_builtins.str] | None = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
+        plan: Global___OperationPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["space", b"space"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan", "space", b"space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "fields_dropped", b"fields_dropped", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "fields_dropped", b"fields_dropped", "plan", b"plan", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3698,14 +3850,17 @@ class RollbackSpaceRequest(_message.Message):
     KEEP_FIELDS_FIELD_NUMBER: _builtins.int
     KEEP_AUDIENCE_FIELD_NUMBER: _builtins.int
     AS_STORED_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
-    """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
+    """Ignored: fields are kept unless `consent` accepts their loss."""
     keep_audience: _builtins.bool
-    """If true, the call changes nothing when the rollback has `warnings`, and the response sets `held_back`."""
+    """Ignored: no audience grows unless `consent` accepts that."""
     as_stored: _builtins.bool
     """Whether to roll back even to code that is suspended, as an import must."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     def __init__(
         self,
         *,
@@ -3713,10 +3868,11 @@ class RollbackSpaceRequest(_message.Message):
         keep_fields: _builtins.bool = ...,
         keep_audience: _builtins.bool = ...,
         as_stored: _builtins.bool = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "consent", b"consent", "keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3740,7 +3896,7 @@ class RollbackSpaceResponse(_message.Message):
     the withdrawn code until a later deployment.
     """
     held_back: _builtins.bool
-    """Whether the rollback was skipped because of `keep_fields` or `keep_audience`."""
+    """Always false."""
     advice: _builtins.str
     """What the operator can do so that the rollback loses less, if anything."""
     @_builtins.property
@@ -3786,19 +3942,23 @@ class DeleteSpaceRequest(_message.Message):
 
     SPACE_FIELD_NUMBER: _builtins.int
     CHECK_ONLY_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     check_only: _builtins.bool
     """If true, only checks that the space can be deleted."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         check_only: _builtins.bool = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["check_only", b"check_only", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check_only", b"check_only", "consent", b"consent", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4175,10 +4335,13 @@ class ConfigureSpaceRequest(_message.Message):
     SPACE_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     reason: _builtins.str
     """The reason, which is recorded with the change."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The settings to change, by name, as JSON values. `null` restores the default."""
@@ -4189,10 +4352,11 @@ class ConfigureSpaceRequest(_message.Message):
         space: _builtins.str = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         reason: _builtins.str = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "reason", b"reason", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8597,6 +8761,7 @@ class AddAuthorityRequest(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     OTHER_AUDIENCES_FIELD_NUMBER: _builtins.int
     MOVED_FROM_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the authority: lowercase letters, digits, dots and hyphens."""
     reason: _builtins.str
@@ -8626,6 +8791,8 @@ class AddAuthorityRequest(_message.Message):
     """The authority's previous issuer, if the provider has moved to `issuer` and has kept its users' IDs. The users keep their
     principals, and tokens of the previous issuer are rejected.
     """
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     @_builtins.property
     def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If not empty, the authority's users can use only the documents of these spaces, and roles have no effect for them."""
@@ -8668,10 +8835,11 @@ class AddAuthorityRequest(_message.Message):
         groups: _abc.Iterable[_builtins.str] | None = ...,
         other_audiences: _abc.Iterable[_builtins.str] | None = ...,
         moved_from: _builtins.str = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "keys", b"keys", "moved_from", b"moved_from", "name", b"name", "other_audiences", b"other_audiences", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["anonymous", b"anonymous", "audience", b"audience", "ca", b"ca", "client_id", b"client_id", "consent", b"consent", "email_if", b"email_if", "groups", b"groups", "groups_claim", b"groups_claim", "issuer", b"issuer", "keys", b"keys", "moved_from", b"moved_from", "name", b"name", "other_audiences", b"other_audiences", "reach", b"reach", "reason", b"reason", "spaces", b"spaces"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -190,6 +190,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.WhereRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.WhereResponse.FromString,
                 _registered_method=True)
+        self.GetPlan = channel.unary_unary(
+                '/cluster.v1.AdminService/GetPlan',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.GetPlanRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.GetPlanResponse.FromString,
+                _registered_method=True)
         self.DeploySpace = channel.unary_unary(
                 '/cluster.v1.AdminService/DeploySpace',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.DeploySpaceRequest.SerializeToString,
@@ -663,6 +668,14 @@ class AdminServiceServicer:
 
     def Where(self, request, context):
         """Returns the shard and the nodes that own a document's address. The document does not have to exist.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetPlan(self, request, context):
+        """Returns the plan of a call that can need consent, without making that call. It requires the same role, and returns the same
+        errors for an invalid request.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1155,6 +1168,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.Where,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.WhereRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.WhereResponse.SerializeToString,
+            ),
+            'GetPlan': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetPlan,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.GetPlanRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.GetPlanResponse.SerializeToString,
             ),
             'DeploySpace': grpc.unary_unary_rpc_method_handler(
                     servicer.DeploySpace,
@@ -2200,6 +2218,33 @@ class AdminService:
             '/cluster.v1.AdminService/Where',
             cluster_dot_v1_dot_admin__pb2.WhereRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.WhereResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetPlan(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/GetPlan',
+            cluster_dot_v1_dot_admin__pb2.GetPlanRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.GetPlanResponse.FromString,
             options,
             channel_credentials,
             insecure,

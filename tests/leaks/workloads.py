@@ -25,6 +25,7 @@ from cluster.client import Client, connect
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import is_loaded
 from cluster.errors import ClusterError
+from cluster.foundation.consent import consenting
 from cluster.node.node import Node
 from cluster.node.watchdogs import gc_schedule
 from cluster.shard.model.code import program_cache
@@ -115,7 +116,7 @@ async def deployments(site: Site) -> None:
     for added in ("    one: str = ''\n", "    one: complex = 0\n"):
         async with failing():
             await site.deploy("drafts", 6, added)
-    await site.client.admin("DeleteSpace", space="drafts")
+    await consenting(site.client.admin, "DeleteSpace", space="drafts")
     await comes(lambda: not is_loaded(bundle.code_hash(code(2, ADDED))))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_source
+from cluster.foundation.consent import consenting
 from tests.node.membership.founding import a_cluster
 
 SOURCE = """
@@ -31,5 +32,5 @@ async def test_rolling_back_a_rename_keeps_the_value(tmp_path):
         await client.admin("DeploySpace", space="note", bundle=renamed.encode())
         await client.send("note", "a", "write", {"text": "keep me"})
 
-        await client.admin("RollbackSpace", space="note")
+        await consenting(client.admin, "RollbackSpace", space="note")
         assert (await client.read("note", "a")).value == {"text": "keep me"}

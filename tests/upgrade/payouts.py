@@ -9,6 +9,7 @@ import pytest
 from chaos.live.processes import until
 from cluster.documents.stored_formats.rules import PORTABILITY
 from cluster.errors import PermissionDenied
+from cluster.foundation.consent import consenting
 from tests.end_to_end.clusters import moot_prints, run_moot
 from tests.upgrade.record import WITHOUT_FLOWS, samples_of
 
@@ -107,7 +108,8 @@ async def must(live, *arguments):
 
 async def deploy_text(client, space, source):
     """Deploy source as one file, so that the node chooses its format."""
-    await client.admin("DeploySpace", space=space, files=[{"path": "payout.py", "content": source.encode()}], drop_fields=True)
+    files = [{"path": "payout.py", "content": source.encode()}]
+    await consenting(client.admin, "DeploySpace", space=space, files=files, drop_fields=True)  # the flag is for release 0.8
 
 
 async def timeline(live, space):
@@ -178,7 +180,7 @@ class Payouts:
         if space == "reverted":
             await deploy_text(client, space, self.second.removesuffix(_HOOK))
             await client.send(space, "idle", "describe")
-            await client.admin("RollbackSpace", space=space)
+            await consenting(client.admin, "RollbackSpace", space=space)
         else:
             await deploy_text(client, space, pin + self.second)
 

@@ -8,10 +8,11 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import CHANGE_TIMEOUT_S, Cluster, run
+from cluster.cli.consent import Consent, Digest, obtain_consent, plan_request, read_plan
 from cluster.cli.durations import length_ms
-from cluster.cli.output import changing, command, if_json, in_terminal, out, say, styled, table, wants_json
-from cluster.errors import ClusterError, InvalidRequest, UnknownNode
-from cluster.foundation.command_errors import Refused, Unreachable, WrongUsage
+from cluster.cli.output import changing, command, if_json, out, say, styled, table
+from cluster.errors import ClusterError, UnknownNode
+from cluster.foundation.command_errors import Unreachable
 from cluster.foundation.humanize import counted, moment
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
@@ -78,6 +79,7 @@ def give_up(
     shard: ShardNumber,
     node: Holder,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    digest: Digest = "",
 ) -> None:
     """Permanently delete a node's retired copies of a shard, even if no replica has their data.
 
@@ -89,9 +91,10 @@ def give_up(
     Example: moot shards retired give-up 2 --node n1
     """
     node, route = _locate(cluster, node)
-    if not yes:
-        _confirm(node, route, shard)
-    rows = _change(node, route, "GiveUpRetiredCopies", shard_id=shard)
+    planned = run(ask_one(route, "GetPlan", **plan_request("GiveUpRetiredCopies", node_id=node, shard_id=shard)))
+    plan = read_plan(planned.plan)
+    obtain_consent([plan], Consent("Continue?", digest, yes=yes))
+    rows = _change(node, route, "GiveUpRetiredCopies", shard_id=shard, consent=plan.digest)
     if_json({"given_up": rows})
     say(f"{node} has deleted {counted(len(rows), 'retired copy', 'retired copies')} of shard {shard}")
 
@@ -108,20 +111,6 @@ def _locate(cluster: Cluster, name: str) -> tuple[str, NodeRoute]:
 def _change(node: str, route: NodeRoute, method: str, **fields: Any) -> list[Row]:
     answer = run(ask_one(route, method, timeout_s=CHANGE_TIMEOUT_S, node_id=node, **fields))
     return [{"node_id": node, **row} for row in rows_of(answer.copies)]
-
-
-def _confirm(node: str, route: NodeRoute, shard: int) -> None:
-    """Show the copies, and ask for consent. Raises CommandFailed and ClusterError."""
-    rows = [row for row in retired_rows([run(ask_one(route, "GetStatus"))]) if row["shard"] == shard]
-    if not rows:
-        raise InvalidRequest(f"{node} has no retired copy of shard {shard}")
-    warning = f"this permanently deletes data of shard {shard} that may exist only on {node}"
-    if wants_json() or not in_terminal():
-        raise WrongUsage(warning, state="nothing changed", next_step=f"moot shards retired give-up {shard} --node {node} --yes")
-    _show(rows)
-    say(warning, "yellow")
-    if not typer.confirm("Continue?", err=True):
-        raise Refused("nothing was given up", next_step="", reason="NOT_AGREED")
 
 
 def _show(rows: Sequence[Row]) -> None:

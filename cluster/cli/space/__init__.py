@@ -3,7 +3,8 @@
 commands.py        `moot space list`, `show`, `errors`
 aggregate.py       `moot space aggregate`, `find`
 feed.py            `moot space feed`
-deploy.py          `moot space deploy`, `rollback`, `retry`
+deploy.py          `moot space deploy`, `retry`
+rollback.py        `moot space rollback`
 check.py           `moot space deploy --check`
 code.py            loads code on this machine, and fetches the code of a space
 earlier_code.py    what a deployment must consider if a space's code is from an earlier release

@@ -8,9 +8,9 @@ from typing import Annotated, Final
 import typer
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.output import changing, if_json, in_terminal, note, say, wants_json
+from cluster.cli.consent import Consent, Digest, fetch_plan, obtain_consent
+from cluster.cli.output import changing, if_json, note, say
 from cluster.cli.space.commands import SpaceName, checked_space
-from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import day
 
 POLL_S: Final = 0.25
@@ -21,6 +21,7 @@ def delete(
     cluster: Cluster,
     name: SpaceName,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    digest: Digest = "",
     wait: Annotated[int, typer.Option("--wait", min=0, help="Seconds to wait for the shards to delete the documents.")] = 60,
 ) -> None:
     """Permanently delete a space and all its documents.
@@ -28,16 +29,16 @@ def delete(
     Its histories, alarms, files, settings, owners and balance are deleted too, and no document code runs. The name cannot be
     used again. The cluster finishes the deletion even if this command is interrupted. Repeat it to check the progress.
 
-    Exit codes: 0 the space is deleted. 2 invalid usage. 3 no node is reachable. 4 rejected or cancelled, nothing changed.
+    Exit codes: 0 the space is deleted. 2 invalid usage. 3 no node is reachable. 4 rejected or not confirmed, nothing changed.
     5 outcome unknown: retry.
 
     Example: moot space delete chat
     """
     checked_space(name)
-    if not yes and cluster.ask("DeleteSpace", space=name, check_only=True).changed:
-        _confirm(name)
+    plan = fetch_plan(cluster, "DeleteSpace", space=name)
+    obtain_consent([plan], Consent("Type the name of the space to confirm", digest, yes=yes, phrase=name))
 
-    answer = cluster.ask("DeleteSpace", space=name)
+    answer = cluster.ask("DeleteSpace", space=name, consent=plan.digest)
     changed = answer.changed
     until_s = time.monotonic() + wait
     if answer.waiting_for and wait:
@@ -57,14 +58,3 @@ def delete(
         say(f"the archive keeps it until {archive}, or longer if documents were offloaded there", "dim")
     if answer.archive_keeps:
         say("the archive keeps it indefinitely (archive_days = 0)", "yellow")
-
-
-def _confirm(name: str) -> None:
-    """Have the user type the name of the space. Raises CommandFailed."""
-    warning = f"this permanently deletes all documents of {name}, and the name cannot be reused"
-    state = "nothing was changed"
-    if wants_json() or not in_terminal():
-        raise WrongUsage(warning, state=state, next_step=f"moot space delete {name} --yes")
-    say(warning, "yellow")
-    if typer.prompt("Type the name of the space to confirm", default="", show_default=False, err=True).strip() != name:
-        raise CommandFailed("the space was not deleted", state=state, code=Exit.REFUSED, reason="NOT_AGREED")

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Container
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -34,6 +35,7 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.foundation.command_errors import Exit, Refused
+from cluster.foundation.consent import consenting
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
@@ -146,7 +148,7 @@ async def _create_target_space(past: Client, present: Client, name: str, to: str
     except UnknownSpace:
         for code, each in wanted.items():
             order = {"space": to, "bundle": bundles[code], "plan": each.plan}
-            await call_with_retries(present, "DeploySpace", **order, drop_fields=True, force=True, as_stored=True)
+            await consenting(partial(call_with_retries, present), "DeploySpace", **order, force=True, as_stored=True)
     else:
         same = {each.code_hash for each in standing} | {code_hash(restamped(bundle)) for bundle in bundles.values()}
         if found - same or wanted.keys() - found:

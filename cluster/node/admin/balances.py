@@ -29,9 +29,10 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
 
     if metadata.find_space(ACCOUNTS) is None:
         code: Row = {"bundle": b"", "files": [{"path": ACCOUNT.name, "content": ACCOUNT.read_bytes()}], "plan": None}
-        await deployments.deploy_space(
+        prepared = await deployments.prepare_deployment(
             context, {"space": ACCOUNTS, "settings": {}, "hosts": [], "force": False, "check_only": False, **code}
         )
+        await prepared.run()
 
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})

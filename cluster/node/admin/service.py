@@ -29,6 +29,7 @@ from cluster.node.admin import (
 )
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.node_calls import call_node, serve_node_calls
+from cluster.node.admin.plans import Prepared, plan_row
 from cluster.node.admin.shards import (
     document_time,
     listing,
@@ -40,14 +41,30 @@ from cluster.node.admin.shards import (
     safety_copy,
     splits,
 )
-from cluster.node.admin.spaces import deletion, deployments, documents, failures, held_alarms, searches, transfer
+from cluster.node.admin.spaces import deletion, deployments, documents, failures, held_alarms, rollback, searches, transfer
+from cluster.router.auth.roles import planned_call
 
 
 async def _change_standing(context: AdminContext, request: Row) -> Row:
     return await drain.change_standing(context.core, context.nodes(), context.system_document, request)
 
 
+async def _get_plan(context: AdminContext, request: Row) -> Row:
+    method, planned = planned_call(request)
+    prepared = await PLANNED[method](context, planned)
+    return {"plan": plan_row(prepared.plan)}
+
+
+PLANNED: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Prepared]]]] = {
+    "DeploySpace": deployments.prepare_deployment,
+    "RollbackSpace": rollback.prepare_rollback,
+    "DeleteSpace": deletion.prepare_deletion,
+    "GiveUpRetiredCopies": retired_copies.prepare_giving_up,
+}
+"""The methods that can need consent (`cluster.node.admin.plans`)."""
+
 METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
+    "GetPlan": _get_plan,
     "ListNodes": status.list_nodes,
     "GetCounters": status.get_counters,
     "GetDiagnostics": diagnostics.get_diagnostics,
@@ -76,10 +93,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "AppendArchived": recovery.append_archived,
     "RecoverShard": recovery.recover_shard,
     "ListRecoveries": recovery.list_recoveries,
-    "DeploySpace": deployments.deploy_space,
-    "RollbackSpace": deployments.roll_back_space,
     "RetryUpgrades": deployments.retry_upgrades,
-    "DeleteSpace": deletion.delete_space,
     "FundSpace": balances.fund_space,
     "GetUsage": balances.get_usage,
     "ConfigureSpace": settings.configure_space,
@@ -119,7 +133,6 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "EraseDocument": documents.erase_document,
     "ResolveFailure": failures.resolve_failure,
     "RecordRecovery": recovery.record_recovery,
-    "GiveUpRetiredCopies": retired_copies.give_up_retired_copies,
     "GetBundle": access.get_bundle,
     "CauseFault": chaos.cause_fault,
     "ListDivergences": faults.list_divergences,
@@ -155,6 +168,9 @@ class AdminService:
     async def call(self, method: str, request: Row, principal: str) -> Row:
         """Run a method of AdminService for a principal. Raises ClusterError."""
         context = replace(self._context, system_document=self._context.system_document.on_behalf_of(principal))
+        if method in PLANNED:
+            prepared = await PLANNED[method](context, request)
+            return await prepared.run(request.get("consent", ""))  # a gateway of release 0.8 omits the field
         if method in METHODS_WITH_PRINCIPAL:
             return await METHODS_WITH_PRINCIPAL[method](context, request, principal)
         handler = METHODS.get(method)

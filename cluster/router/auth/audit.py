@@ -67,6 +67,7 @@ TARGETS: Final = (
     "dry_run",
     "history",
     "check_only",
+    "consent",
 )
 """The request fields that identify a call's target, or show whether the call changes anything."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import enum
 from typing import Any, Final
 
-from cluster.errors import PermissionDenied
+from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.access import Access, Role
 from cluster.ids import DocumentId, Principal
 
@@ -63,6 +63,7 @@ NEEDS: Final = {
     "ReleaseAlarms": RequiredRole.OPERATOR,
     "SetDocumentSpeed": RequiredRole.OPERATOR,
     "Where": RequiredRole.OBSERVER_OR_OWNER,
+    "GetPlan": RequiredRole.OPERATOR,  # or the role of the planned call
     "DeploySpace": RequiredRole.OWNER,
     "RollbackSpace": RequiredRole.OWNER,
     "RetryUpgrades": RequiredRole.OWNER,
@@ -106,6 +107,24 @@ NEEDS: Final = {
     "DistrustNode": RequiredRole.OPERATOR,
 }
 
+PLANNED_FIELDS: Final = {
+    "DeploySpace": "deploy_space",
+    "RollbackSpace": "rollback_space",
+    "DeleteSpace": "delete_space",
+    "ConfigureSpace": "configure_space",
+    "AddAuthority": "add_authority",
+    "GiveUpRetiredCopies": "give_up_retired_copies",
+}
+"""The field of `GetPlanRequest` for each method that can need consent."""
+
+
+def planned_call(request: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Return the method and the request that a GetPlan request contains. Raises InvalidRequest."""
+    for method, field in PLANNED_FIELDS.items():
+        if request.get(field) is not None:
+            return method, request[field]
+    raise InvalidRequest("the request must specify the call to plan")
+
 
 def calls_as_delegate(access: Access, caller: str, method: str) -> bool:
     """Whether a call is a delegate's request for a token, which `TokenIdentity.delegated_token` authorizes and answers."""
@@ -121,6 +140,8 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
     if access.allows(who, Role.OPERATOR):
         return
 
+    if method == "GetPlan" and any(request.values()):
+        method, request = planned_call(request)
     needs = NEEDS.get(method, RequiredRole.OPERATOR)
     missing = "operator"
     if needs in (RequiredRole.ANY_ROLE, RequiredRole.OBSERVER, RequiredRole.OBSERVER_OR_OWNER):

@@ -31,6 +31,7 @@ class Unreached(Unavailable):
 
 NEXT_STEPS: Final = {
     "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; `moot space list` shows the deployed spaces",
+    "CONSENT_REQUIRED": "repeat the command to review the current plan",
     "UNKNOWN_SHARD": "`moot shards list` shows the existing shards",
     "UNKNOWN_FAILURE": "`moot doc failures SPACE/KEY` lists the failed commands",
     "UNKNOWN_NODE": "`moot nodes` shows the existing nodes",

@@ -9,6 +9,7 @@ import pytest
 from cluster.client import connect
 from cluster.errors import HandlerRefused, HistoryTrimmed, PermissionDenied
 from cluster.foundation.command_errors import Exit
+from cluster.foundation.consent import consenting
 from cluster.ids import DocumentId, Principal
 from cluster.tools.dashboard.history_cache import CachedHistory
 from tests.cli.operated_node import operated_node
@@ -49,7 +50,7 @@ class Bot(Document, space="bots"):
 
 
 async def deploy(node, space, cls, source=TICKET):
-    await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source), force=True)
+    await consenting(node.member.admin, "DeploySpace", space=space, bundle=code_of(cls, source), force=True)
 
 
 async def employ(node, *agents, org="north"):
@@ -228,15 +229,17 @@ async def test_only_roles_that_were_read_are_suggested(tmp_path):
 
 async def test_a_policy_that_is_no_longer_shared_is_reported(tmp_path):
     async def warnings(space, cls, source):
-        answer = await node.member.admin("DeploySpace", space=space, bundle=code_of(cls, source), force=True)
-        return "\n".join(answer.warnings)
+        order = {"space": space, "bundle": code_of(cls, source), "force": True}
+        plan = (await node.member.admin("GetPlan", deploy_space=order)).plan
+        await node.member.admin("DeploySpace", **order, consent=plan.digest)
+        return "\n".join(each.text for each in plan.effects)
 
     withdrawn = "policy-of: is_agent is no longer shared with tickets"
     mistyped = TICKET.replace('shared_with="tickets"', 'shared_with="ticket"', 1)
     async with help_desk(tmp_path) as (node, _):
         assert withdrawn in await warnings("orgs", "Organization", mistyped)
         assert withdrawn not in await warnings("orgs", "Organization", TICKET + "# again")
-        (warning,) = (await node.json("space rollback orgs"))["warnings"]
+        (warning,) = (await node.json("space rollback orgs --force"))["warnings"]
         assert withdrawn in warning
 
 
@@ -298,7 +301,7 @@ async def test_a_rollback_uses_the_roles_of_the_earlier_code(tmp_path):
         await deploy(node, "tickets", "Ticket", TICKET.replace("Organization.is_agent", "Organization.is_member"))
         assert not await is_admitted(agent, "t")
         await node.member.send("tickets", "t", "note", {"text": "!"})
-        await node.json("space rollback tickets")
+        await node.json("space rollback tickets --force")
         await agent.send("tickets", "t", "note", {"text": "?"})
         assert "notes" not in (await node.member.read("tickets", "t")).value
         await check_replay(node)

@@ -7,9 +7,9 @@ import json
 import pytest
 
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
-from cluster.documents.deploy.checks.wider_access import CONSENT, refusal
 from cluster.errors import InvalidBundle, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
+from tests.cli.plans import planned
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
 from tests.stored_bundles import stored
@@ -102,7 +102,8 @@ class Registry(StubCluster):
             self.code[request.space] = request.bundle
             if request.hosts:
                 self.settings.setdefault(request.space, {})["hosts"] = list(request.hosts)
-        return {"space": self._row(request.space, request.bundle), "changed": changed, "fields_dropped": self.dropped}
+        row = self._row(request.space, request.bundle)
+        return {"space": row, "changed": changed, **planned(request.space, fields=self.dropped)}
 
     def _settings_of(self, request):
         if request.space not in self.code:
@@ -244,7 +245,7 @@ def test_nothing_is_deployed_if_the_pages_cannot_be_built(cluster):
 def test_nothing_is_deployed_if_fields_would_be_lost_without_consent(cluster):
     (cluster.folder / "hall.py").write_text(HEAD + empty("Hall"))
     cluster.dropped = ["title"]
-    assert cluster.moot("deploy hall.py --json").json["error"]["next"] == "write was= on renamed fields; or --drop-fields"
+    assert cluster.moot("deploy hall.py --json").json["error"]["next"].endswith("pass --drop-fields")
     assert cluster.code == {}
 
 
@@ -258,12 +259,12 @@ def test_a_project_of_format_5_gains_spaces_and_page_access_only_with_consent(cl
     before = dict(cluster.code)
 
     refused = cluster.moot("deploy --json")
-    _, space, pages, consent = refused.json["error"]["message"].splitlines()
+    _, space, pages = refused.json["error"]["message"].splitlines()
     assert "search: access: the project would gain this space" in space
     assert "search: access: the pages of wiki could start to use this space" in pages
-    assert "--force" in consent
+    assert "--force" in refused.json["error"]["next"]
     checked = cluster.moot("deploy --check --json")
-    assert (refused.code, checked.code, checked.json["warnings"]) == (Exit.REFUSED, Exit.DONE, [space, pages, consent])
+    assert (refused.code, checked.code, checked.json["warnings"]) == (Exit.REFUSED, Exit.DONE, [space, pages])
     assert (cluster.code, cluster.settings) == (before, {})
 
     assert cluster.moot("deploy --force --json").json["warnings"] == [space, pages]
@@ -302,14 +303,14 @@ def test_a_project_that_the_rules_give_nothing_needs_no_consent(cluster, format,
 def test_all_that_the_cluster_finds_exposed_is_listed_before_anything_is_deployed(cluster, command, spaces):
     def deploy(request):
         exposed = [f"{request.space} would serve more"]
-        return cluster._deploy(request) | {"warnings": exposed} if request.force else refusal(exposed)
+        return cluster._deploy(request) | planned(access=exposed)
 
     (cluster.folder / "hall.py").write_text(HEAD + empty("Hall") + empty("Porch"))
     cluster.answers["DeploySpace"] = deploy
     exposed = [f"{space} would serve more" for space in spaces]
-    assert cluster.moot(f"{command} --json").json["error"]["message"].splitlines()[1:] == [*exposed, CONSENT]
+    assert cluster.moot(f"{command} --json").json["error"]["message"].splitlines()[1:] == exposed
     checked = cluster.moot(f"{command} --check")
-    assert {*exposed, CONSENT} <= set(rows_in(checked.out))
+    assert {*exposed, "a deployment needs your consent; without a terminal, it requires --force"} <= set(rows_in(checked.out))
     assert (checked.code, cluster.code) == (Exit.DONE, {})
     assert cluster.moot(f"{command} --force --json").json["warnings"] == exposed
     assert sorted(cluster.code) == spaces

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.cli.shards import retired
 from cluster.foundation.command_errors import Exit
 from cluster.tools.status.retired_copies import retired_findings, retired_rows
 from cluster.v1 import admin_pb2
+from tests.cli.plans import answering, planned
 from tests.cli.scripted import scripted, typed
 
 COPY = {"shard_id": 2, "last_index": 40, "why": "it was removed", "expires_ms": 86_400_000}
@@ -52,12 +52,12 @@ async def test_keep_asks_the_node_that_has_the_copy(nodes, tmp_path):
 
 @pytest.mark.parametrize(
     ("options", "consent", "code"),
-    [((), None, Exit.USAGE), ((), False, Exit.REFUSED), ((), True, Exit.DONE), (("--yes",), None, Exit.DONE)],
+    [((), None, Exit.REFUSED), ((), False, Exit.REFUSED), ((), True, Exit.DONE), (("--yes",), None, Exit.DONE)],
 )
 async def test_forfeiting_a_copy_requires_confirmation(nodes, tmp_path, monkeypatch, options, consent, code):
     n1, n2 = nodes
-    monkeypatch.setattr(retired, "in_terminal", lambda: consent is not None)
-    monkeypatch.setattr(retired.typer, "confirm", lambda *_, **__: consent)
+    n2.answers["GetPlan"] = [planned(data=["a copy is deleted"])]
+    answering(monkeypatch, consent)
     done = await typed(n1, tmp_path, *GIVE_UP, *options)
     assert (done.code, bool(n2.asked("GiveUpRetiredCopies"))) == (code, code is Exit.DONE)
 

@@ -10,15 +10,14 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.cli.output import failure_of
-from cluster.cli.space import deploy as space_deploy
 from cluster.cli.space.check import print_differences, say_doubts
 from cluster.cli.space.deploy import plan_of
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
-from cluster.documents.deploy.checks.wider_access import refusal
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle, OutcomeUnknown, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
 from cluster.replay.shadow import ShadowResult
+from tests.cli.plans import answering, planned
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.stub_cluster import StubCluster
 from tests.cli.terminal import called
@@ -116,82 +115,32 @@ def test_a_missing_or_unknown_code_lists_the_valid_codes(tmp_path: Path) -> None
     assert "stored-twice" in called("space", "explain", cwd=tmp_path).out
 
 
-@pytest.mark.slow
-async def test_a_deployment_asks_before_it_drops_values(
-    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
-    space = {"name": "note", "code_hash": b"1"}
-    told = 'note.py:8: upgrade: title was removed, but documents hold values in it; write was="title" on headline'
-    judged = {"space": space, "changed": True, "fields_dropped": ["title"], "warnings": [told]}
-    node.answers["DeploySpace"] = [judged]
-    node.answers["GetSpace"] = [UnknownSpace("no such space")]
-    deploy = ("space", "deploy", "note", "note.py")
-    refused = await typed(node, tmp_path, *deploy)
-    assert (refused.code, told in refused.err, "--drop-fields" in refused.err) == (Exit.REFUSED, True, True)
-    assert all(asked["check_only"] for asked in node.asked("DeploySpace")), "nothing was deployed"
-    assert (await typed(node, tmp_path, *deploy, "--drop-fields")).code == Exit.DONE
-    assert node.asked("DeploySpace")[-1]["drop_fields"]
-
-    answers: list[bool] = [False, True]
-    monkeypatch.setattr(space_deploy, "in_terminal", lambda: True)
-    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: answers.pop(0))
-    asked = [await typed(node, tmp_path, *deploy) for _ in range(2)]
-    assert [each.code for each in asked] == [Exit.REFUSED, Exit.DONE]
-    assert all(told in each.out for each in asked)
-    assert [each["drop_fields"] for each in node.asked("DeploySpace")[-2:]] == [False, True]
-    node.answers["DeploySpace"] = [{"space": space, "changed": True, "warnings": ["clients read title"]}]
-    monkeypatch.setattr(space_deploy, "in_terminal", lambda: False)
-    warned = await typed(node, tmp_path, *deploy)
-    assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True), "scripts go on"
-
-
 @pytest.mark.parametrize("command", ["space deploy note note.py", "deploy note.py"])
+@pytest.mark.parametrize(("kind", "flag"), [("access", "--force"), ("fields", "--drop-fields")])
 @pytest.mark.parametrize(
-    ("options", "terminal", "agrees"), [("", False, False), ("--json", True, False), ("", True, False), ("", True, True)]
+    ("options", "answer", "runs"),
+    [("", None, False), ("--json", True, False), ("", False, False), ("", True, True), ("{flag}", None, True)],
 )
-def test_an_effect_needs_a_confirmation_or_force(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, options: str, terminal: bool, agrees: bool
-) -> None:
-    effect = "note.py:3: audience: the audience of pin grows"
-    done = {"space": {"name": "note", "code_hash": b"1"}, "changed": False}
+def test_an_effect_needs_a_confirmation_or_its_flag(tmp_path, monkeypatch, command, kind, flag, options, answer, runs):
+    effect = "note.py:3: something happens to pin"
+    checked = {"space": {"name": "note", "code_hash": b"1"}, **planned(**{kind: [effect]})}
     cluster = StubCluster(monkeypatch, tmp_path)
-    cluster.answers["DeploySpace"] = lambda request: done if request.force else refusal([effect])
+    cluster.answers["DeploySpace"] = checked
     cluster.answers |= dict.fromkeys(("GetSpace", "GetSpaceSettings"), UnknownSpace("no such space"))
     (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
-    monkeypatch.setattr(space_deploy, "in_terminal", lambda: terminal)
-    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: agrees or bool(options))
+    answering(monkeypatch, answer)
 
-    result = cluster.moot(f"{command} {options}")
-    assert (result.code, effect in result.out + result.err) == (Exit.DONE if agrees else Exit.REFUSED, True)
-    assert [each.force for each in cluster.asked("DeploySpace") if not each.check_only] == [True] * agrees
-
-
-async def test_a_rollback_keeps_fields_on_request(node: ScriptedNode, tmp_path: Path) -> None:
-    space = {"name": "note", "deployments": 3}
-    held = {"space": space, "returns": True, "fields_dropped": ["Work.grade"], "held_back": True}
-    node.answers["RollbackSpace"] = [held, {"space": space, "returns": True, "fields_dropped": ["Work.grade"]}]
-    refused = await typed(node, tmp_path, "space", "rollback", "note", "--keep-fields", "--json")
-    error = refused.json["error"]
-    assert (refused.code, error["message"]) == (Exit.REFUSED, "documents would lose Work.grade, with all values")
-    assert error["next"] == "moot space rollback note --drop-fields"
-    done = await typed(node, tmp_path, "space", "rollback", "note", "--json")
-    assert done.code == Exit.DONE
-    assert [asked["keep_fields"] for asked in node.asked("RollbackSpace")] == [True, False]
+    result = cluster.moot(f"{command} {options.format(flag=flag)}")
+    assert (result.code, effect in result.out + result.err) == (Exit.DONE if runs else Exit.REFUSED, True)
+    assert [each.consent for each in cluster.asked("DeploySpace") if not each.check_only] == [checked["plan"]["digest"]] * runs
 
 
-@pytest.mark.parametrize(("terminal", "agrees"), [(False, False), (True, False), (True, True)])
-async def test_a_rollback_that_widens_an_audience_asks_only_in_a_terminal(
-    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, terminal: bool, agrees: bool
-) -> None:
-    monkeypatch.setattr(space_deploy, "in_terminal", lambda: terminal)
-    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: agrees)
-    done = {"space": {"name": "note", "deployments": 3}, "returns": True, "warnings": ["the audience of salary grows"]}
-    node.answers["RollbackSpace"] = [done | {"held_back": terminal}, done]
-    result = await typed(node, tmp_path, "space", "rollback", "note", "--drop-fields")
-    assert result.code == (Exit.REFUSED if terminal and not agrees else Exit.DONE)
-    assert (result.out + result.err).count("the audience of salary grows") == 1
-    assert [asked["keep_audience"] for asked in node.asked("RollbackSpace")] == [terminal] + [False] * agrees
+def test_a_warning_does_not_stop_a_script(tmp_path, monkeypatch):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.answers["DeploySpace"] = {"space": {"name": "note", "code_hash": b"1"}, "warnings": ["clients read title"]}
+    (tmp_path / "note.py").write_text("from cluster import Document, anyone\nclass Note(Document):\n    gate = anyone\n")
+    warned = cluster.moot("space deploy note note.py")
+    assert (warned.code, "clients read title" in warned.out) == (Exit.DONE, True)
 
 
 async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a_rollback(

@@ -12,9 +12,9 @@ from cluster.cli.space import deploy, schema
 from cluster.cli.space.check import print_differences
 from cluster.documents.deploy.bundle import code_hash
 from cluster.errors import UnknownSpace
-from cluster.foundation.command_errors import Exit
 from cluster.replay.shadow import ShadowResult
 from cluster.tools.local.connections import by_name
+from tests.cli.plans import planned
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
 from tests.documents.conftest import loaded
@@ -86,6 +86,7 @@ def test_usage_lists_the_busiest_documents(cluster):
 
 
 def test_a_deletion_reports_that_it_is_unfinished(cluster):
+    cluster.answers["GetPlan"] = planned(data=["all documents are deleted"])
     cluster.answers["DeleteSpace"] = {"changed": True, "waiting_for": "shard 2 is unavailable"}
     done = cluster.moot("space delete chat --yes --wait 0 --json").json
     assert done == {"space": "chat", "changed": True, "done": False, "archive_clear": None, "archive_keeps": False}
@@ -156,46 +157,15 @@ def test_a_check_without_differences_claims_nothing_about_commands_that_it_could
     assert rows_in(capsys.readouterr().out)[-1] == f"{summary} differ in 1 document"
 
 
-def hold_back(cluster, **losses):
-    """Let a rollback report these losses, and take effect only if it is not asked to keep anything."""
-    answer = {"space": CHAT, "returns": True, **losses}
-    cluster.answers["RollbackSpace"] = lambda request: {**answer, "held_back": request.keep_fields or request.keep_audience}
-
-
 def test_a_rollback_announces_its_losses_first_and_says_how_to_recover(cluster):
-    losses = {
-        "fields_dropped": ["b"],
-        "fields_reset": ["a"],
-        "warnings": ["more viewers see c"],
-        "advice": "finish the upgrade",
-    }
-    hold_back(cluster, **losses)
-    assert rows_in(cluster.moot("space rollback chat").out) == [
+    losses = {"fields_dropped": ["b"], "fields_reset": ["a"], "warnings": ["more viewers see c"]}
+    cluster.answers["GetPlan"] = planned(access=["more viewers see c"], fields=["documents lose b"])
+    cluster.answers["RollbackSpace"] = {"space": CHAT, "returns": True, **losses}
+    assert rows_in(cluster.moot("space rollback chat --drop-fields --force").out) == [
         "more viewers see c",
         "documents lose b",
-        "documents do not get back the values of a",
-        "finish the upgrade",
         "chat runs aa again (deployment 3)",
         "documents that have the withdrawn code revert on their next use",
         "to recover dropped values, once the code has their fields: moot space restore-fields chat",
     ]
-    assert cluster.moot("space rollback chat --json").json.items() >= losses.items()
-
-
-@pytest.mark.parametrize(
-    ("options", "losses", "answer", "code", "said"),
-    [
-        ("", {}, "n", Exit.DONE, ""),
-        ("", {"fields_dropped": ["b"]}, "y", Exit.DONE, "documents would lose b, with all values. Roll back?"),
-        ("", {"warnings": ["more viewers see c"]}, "n", Exit.REFUSED, "the earlier code changes who has access. Roll back?"),
-        ("--keep-fields", {"fields_dropped": ["b"]}, "y", Exit.REFUSED, "error: documents would lose b"),
-    ],
-)
-def test_a_rollback_in_a_terminal_asks_only_about_undecided_losses(cluster, monkeypatch, options, losses, answer, code, said):
-    monkeypatch.setattr(deploy, "in_terminal", lambda: True)
-    hold_back(cluster, **losses)
-    done = cluster.moot(f"space rollback chat {options}", stdin=f"{answer}\n")
-    assert done.code == code
-    assert done.err.startswith(said)
-    if code is Exit.REFUSED:
-        assert ("FIELDS_LOST" if "fields_dropped" in losses else "NOT_AGREED") in done.err
+    assert cluster.moot("space rollback chat --drop-fields --force --json").json.items() >= losses.items()

@@ -61,7 +61,7 @@ class Space:
         return view
 
     async def roll_back(self):
-        return await self.node.json(f"space rollback {self.name}")
+        return await self.node.json(f"space rollback {self.name} --drop-fields")
 
     async def restored(self):
         assert (await self.node.json(f"space restore-fields {self.name}"))["left_out"] == {}

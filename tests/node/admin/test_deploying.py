@@ -28,27 +28,6 @@ from tests.stored_bundles import stored
 FIRST = "from cluster import Document, anyone\n\nclass Note(Document, version=1):\n    gate = anyone\n    text: str = ''\n"
 
 
-@pytest.mark.parametrize("keep_fields", [True, False])
-async def test_a_rollback_that_is_blocked_names_the_fields_and_changes_nothing(keep_fields: bool) -> None:
-    node = SimulatedNode(0, 1_900_000_000_000, None)
-    public = FIRST.replace("anyone\n\n", "anyone, field\n\n").replace("''", "field.public('')")
-    node.deploy("note", bundle.from_source(public).encode())
-    node.deploy("note", bundle.from_source(FIRST.replace("version=1", "version=2") + "    stars: int = 0\n").encode())
-    before = node.core.metadata.space("note")
-
-    async def run_long(work: Any) -> Any:
-        return work()
-
-    code = SimpleNamespace(run_long=run_long)
-    context: Any = SimpleNamespace(core=node.core, code=code)  # without a system document: nothing may be sent to it
-    answer = await deployments.roll_back_space(
-        context, {"space": "note", "keep_fields": keep_fields, "keep_audience": not keep_fields}
-    )
-    assert ["the audience of text grows" in each for each in answer["warnings"]] == [True]
-    assert (answer["held_back"], answer["fields_dropped"]) == (True, ["stars"])
-    assert node.core.metadata.space("note") == before
-
-
 async def test_deploying_to_the_space_of_another_project_reports_the_conflict() -> None:
     node = SimulatedNode(0, 1_900_000_000_000, None)
     for space in ("note", "note2"):

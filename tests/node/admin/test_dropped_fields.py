@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.client import connect
-from cluster.errors import InvalidBundle, Unavailable
+from cluster.errors import ConsentRequired, Unavailable
+from cluster.foundation.consent import consenting
 from cluster.node.admin.leader_messages import FIND_HELD
 from cluster.node.admin.spaces import searches
 from cluster.shard import removed_fields
@@ -39,19 +40,19 @@ async def test_a_deployment_that_drops_stored_data_needs_confirmation(tmp_path: 
         assert await deploy(RENAMED, check_only=True) == [], "no document holds anything"
         monkeypatch.setattr(removed_fields.FieldValueScan, "advance", Mock(side_effect=Unavailable("no leader")))
         assert await deploy(RENAMED, check_only=True) == ["name", "Item.title"], "what cannot be checked needs confirmation"
-        with pytest.raises(InvalidBundle, match=r"could not be checked for values in it \(no leader\)"):
+        with pytest.raises(ConsentRequired, match=r"could not be checked for values in it \(a shard is unavailable\)"):
             await deploy(RENAMED)
         monkeypatch.undo()
         await client.send("notes", "a", "add", {"text": "precious"})
-        with pytest.raises(InvalidBundle, match='write was="name" on label') as refused:
+        with pytest.raises(ConsentRequired, match='write was="name" on label') as refused:
             await deploy(RENAMED)
-        assert refused.value.details["findings"] == "2"
+        assert len(refused.value.message.splitlines()) == 3
         only_empty = {"plan": {"keys": ["empty"]}}
         assert await deploy(RENAMED, **only_empty) == [], "this document holds nothing"
-        with pytest.raises(InvalidBundle, match=r"Item\.title was removed"):
-            await deploy(RENAMED)
+        with pytest.raises(ConsentRequired, match=r"Item\.title was removed") as refused:
+            await deploy(RENAMED, drop_fields=True, force=True)
         assert (await client.read("notes", "a")).value["name"] == "precious"
-        assert await deploy(RENAMED, drop_fields=True) == ["name", "Item.title"]
+        assert await deploy(RENAMED, consent=refused.value.details["digest"]) == ["name", "Item.title"]
         assert await deploy(RENAMED) == [], "it is deployed already"
         assert (await client.read("notes", "a")).value["label"] == ""
         await client.send("notes", "a", "add", {"text": "precious"})
@@ -81,18 +82,18 @@ async def test_dropped_values_come_back_from_the_history_unless_there_are_newer_
         for key in ("a", "b", "unused"):
             await client.send("notes", key, "add", {"text": f"{key} 1"})
             await client.send("notes", key, "add", {"text": f"{key} 2"})
-        await client.admin("DeploySpace", space="notes", files=files(RENAMED), drop_fields=True)
+        await consenting(client.admin, "DeploySpace", space="notes", files=files(RENAMED))
         assert await texts("a", "label", "headline") == ("", ["", ""], ["", ""])
         await client.send("notes", "b", "add", {"text": "newer"})
 
-        await client.admin("RollbackSpace", space="notes")
+        await consenting(client.admin, "RollbackSpace", space="notes")
         assert await texts("a", "name", "title") == ("", ["", ""], ["", ""])
         changed = {"b": "/listed changed since, and keeps its elements"}
         assert await restored() == {"documents": 2, "left_out": changed}
         assert await texts("a", "name", "title") == ("a 2", ["a 1", "a 2"], ["a 1", "a 2"])
         assert await texts("unused", "name", "title") == ("unused 2", ["unused 1", "unused 2"], ["unused 1", "unused 2"])
 
-        await client.admin("DeploySpace", space="notes", files=files(RENAMED), drop_fields=True)
+        await consenting(client.admin, "DeploySpace", space="notes", files=files(RENAMED))
         await client.read("notes", "a")
         await client.send("notes", "b", "add", {"text": "newest"})
         await client.admin("DeploySpace", space="notes", files=files(KEEPING))

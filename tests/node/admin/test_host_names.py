@@ -14,6 +14,7 @@ import pytest
 from cluster.client import connect
 from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
 from cluster.foundation.access import on_behalf_of
+from cluster.foundation.consent import consenting
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -87,5 +88,5 @@ async def test_a_name_belongs_to_one_space_until_an_operator_releases_it(tmp_pat
             rotated = load_credentials(tmp_path / "n1").secrets.authority.certificate_pem.decode()
             assert rotated != ca
             assert await page_at(QUIZ, port, rotated) == b"shop index.html"
-            await operator.admin("DeleteSpace", space="shop")
+            await consenting(operator.admin, "DeleteSpace", space="shop")
             assert node.core.metadata.hosts == {}

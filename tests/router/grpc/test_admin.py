@@ -93,6 +93,8 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
                     "as_stored": False,
                     "restamp": False,
                     "deployed_with": [],
+                    "precedes_deployment": False,
+                    "consent": "",
                 },
             )
         ]

@@ -19,6 +19,7 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.documents.execution.copied_state import alarms_in
 from cluster.errors import FileGone
 from cluster.foundation.command_errors import Exit
+from cluster.foundation.consent import consenting
 from cluster.ids import DocumentId
 from cluster.shard.storage.engine import Batch
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
@@ -257,12 +258,12 @@ async def test_a_bad_deployment_is_undone_for_many_documents_and_the_run_resumes
         for key in ("a1", "a2", "b", "gone", "idle"):
             await client.send("s", key, "type", {"text": key})
         time = await now()
-        await client.admin("DeploySpace", space="s", bundle=from_source(bad).encode(), drop_fields=True)
+        await consenting(client.admin, "DeploySpace", space="s", bundle=from_source(bad).encode())
         for key in ("a1", "a2", "b", "new"):
             await client.send("s", key, "write", {"page": "bad"})
         await client.send("s", "a1", "wipe")
         await client.delete("s", "gone")
-        await client.admin("RollbackSpace", space="s")
+        await consenting(client.admin, "RollbackSpace", space="s")
 
         expected = {"a1": "restored", "a2": "restored", "b": "restored", "idle": "unchanged", "new": "skipped"}
         assert await outcomes("--dry-run --log log") == expected

@@ -12,6 +12,7 @@ import pytest
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import UnknownBlob
+from cluster.foundation.consent import consenting
 from tests.cli.terminal import Finished, called
 
 SOURCE = """
@@ -88,7 +89,7 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
                 await client.admin("ExportFile", document={"space": "box", "key": "b"}, hash=film.hash, local=local)
         await live.deploy_bundle("box", from_source(SOURCE.replace("version=1", "version=2")).encode())
         await client.create("box", "withdrawn", {"number": 3})
-        await client.admin("RollbackSpace", space="box")
+        await consenting(client.admin, "RollbackSpace", space="box")
         await client.admin("ConfigureSpace", space="box", settings={"file_bytes_max": "0"}, reason="test")
 
         assert (await moot("space", "export", "box", "box.jsonl")).json["exported"] == 3

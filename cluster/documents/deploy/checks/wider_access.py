@@ -1,6 +1,6 @@
-"""The refusal of a deployment whose effects need consent, and the effects that arise from replacing code of an earlier format.
+"""The effects of a deployment that arise from replacing code of an earlier format.
 
-The author did not write the latter. Restamping does not consent to them: restamped code still has the files and spaces that the
+The author did not write them. Restamping does not consent to them: restamped code still has the files and spaces that the
 earlier rules selected.
 """
 
@@ -18,11 +18,9 @@ from cluster.documents.http.static_files import WELL_KNOWN
 from cluster.documents.runtime import Program
 from cluster.documents.stored_formats.rules import ADOPTION_BY_GUEST
 from cluster.documents.stored_formats.stamp import Stamp
-from cluster.errors import InvalidBundle
 
 ACCESS: Final = "access"
-"""The code of those effects, and of every refusal that consent overcomes."""
-CONSENT: Final = "to accept these effects, pass --force"
+"""The diagnostic code of these effects."""
 
 _WHOLE_SITES: Final = 5
 """The first format whose marked bundles have all of `static/`, and whose other bundles have `static/.well-known`."""
@@ -41,11 +39,6 @@ def exposed_by_rules(space: str, before: Program, after: Program, stamp: Callabl
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return []
     return [*_wider_site(space, before, after, stamp), *wider_adoption(before, after)]
-
-
-def refusal(exposed: Sequence[str]) -> InvalidBundle:
-    """Return the error that has a line for each finding, and a last one that asks for consent."""
-    return InvalidBundle("\n".join([*exposed, CONSENT]), findings=len(exposed), first=ACCESS)
 
 
 def authors_stamp(timeline: Sequence[bytes], bundle_of: BundleOf) -> Stamp:

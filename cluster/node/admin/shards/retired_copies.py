@@ -6,9 +6,12 @@ import logging
 from typing import Final
 
 from cluster.errors import InvalidRequest
+from cluster.foundation.access import caller_of
+from cluster.foundation.consent import EffectKind, effects_of
 from cluster.foundation.logs import log_event
 from cluster.ids import ShardId
 from cluster.node.admin.context import AdminContext, Row, make_durable
+from cluster.node.admin.plans import Prepared, plan_of
 from cluster.node.core.replicas.custody import KEPT_MS, RetiredCopy
 
 SETTLING_MS: Final = 30_000
@@ -41,17 +44,30 @@ async def keep_retired_copies(context: AdminContext, request: Row) -> Row:
     return {"copies": kept}
 
 
-async def give_up_retired_copies(context: AdminContext, request: Row, principal: str) -> Row:
+async def prepare_giving_up(context: AdminContext, request: Row) -> Prepared:
     """AdminService.GiveUpRetiredCopies. Raises InvalidRequest."""
     shard = _own_shard(context, request)
-    destroyed = [describe(each, context.wall_ms()) for each in _copies_of(context, shard)]
-    context.core.replica_set.custody.give_up(shard)
-    _log.warning(
-        "%(principal)s gave up this node's retired copies of shard %(shard)d",
-        log_event("retired_copies_given_up", principal=principal, shard=shard),
-    )
-    await make_durable(context)
-    return {"copies": destroyed}
+    node = context.core.node
+    copies = [describe(each, context.wall_ms()) for each in _copies_of(context, shard)]
+    if not copies:
+        raise InvalidRequest(f"{node} has no retired copy of shard {shard}")
+
+    async def execute() -> Row:
+        context.core.replica_set.custody.give_up(shard)  # nothing has been awaited since the plan was computed
+        _log.warning(
+            "%(principal)s gave up this node's retired copies of shard %(shard)d",
+            log_event("retired_copies_given_up", principal=caller_of(str(context.system_document.sender)), shard=shard),
+        )
+        await make_durable(context)
+        return {"copies": copies}
+
+    losses = [
+        f"this permanently deletes a copy of shard {shard} up to entry {each['last_index']}, whose data may exist only on "
+        f"{node}; it was retired because {each['why']}"
+        for each in copies
+    ]
+    plan = plan_of(context, "GiveUpRetiredCopies", [node, shard, len(copies)], effects_of(EffectKind.DATA, losses))
+    return Prepared(plan, execute)
 
 
 def _own_shard(context: AdminContext, request: Row) -> ShardId:

@@ -1,6 +1,7 @@
 """The admin calls that act on spaces and their documents.
 
-deployments.py  deploys and rolls back the code of spaces
+deployments.py  deploys the code of spaces
+rollback.py     rolls a space back to its previous code
 commits.py      looks up deployed code, and commits deployments
 restamps.py     moves the code of a space to the current bundle format
 searches.py     searches documents for the handlers and fields that a deployment would remove

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from cluster.errors import ClusterError, InvalidRequest
+from cluster.foundation.consent import NO_CHANGE, Effect, EffectKind
 from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, ShardId, check_space
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest, FindPurgedResponse
+from cluster.node.admin.plans import Prepared, plan_of
 from cluster.node.admin.spaces.commits import wait_until_known
 from cluster.shard.archive.names import DAY_MS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
@@ -14,25 +18,36 @@ from cluster.shard.purging import holds_documents
 from cluster.shard.system.program import DELETE_SPACE_CHANNEL
 
 
-async def delete_space(context: AdminContext, request: Row) -> Row:
+async def prepare_deletion(context: AdminContext, request: Row) -> Prepared:
     """AdminService.DeleteSpace. Repeating the call only reports the progress."""
     name = request["space"]
     metadata = context.core.metadata
-    changed = False
     check_space(name)
     if name in (SYSTEM_SPACE, ACCOUNTS):
         raise InvalidRequest(f"the built-in space {name} cannot be deleted")
 
     if name not in metadata.deleted:
         await context.system_document.catch_up()
-    if name not in metadata.deleted:
-        metadata.space(name)
-        if request["check_only"]:
-            return {"changed": True}
+    if name in metadata.deleted:
+        return Prepared(NO_CHANGE, partial(_progress, context, name, changed=False))
+    metadata.space(name)
+
+    async def describe() -> Row:
+        return {"changed": True}
+
+    async def execute() -> Row:
         answer = await context.system_document.decide(DELETE_SPACE_CHANNEL, {"space": name})
         await wait_until_known(context, answer["version"])
-        changed = answer["changed"]
+        return await _progress(context, name, changed=answer["changed"])
 
+    if request["check_only"]:
+        return Prepared(NO_CHANGE, describe)
+    # No other space ever gets this name, so the plan cannot become stale.
+    loss = Effect(EffectKind.DATA, f"this permanently deletes all documents of {name}, and the name cannot be reused")
+    return Prepared(plan_of(context, "DeleteSpace", name, [loss]), execute)
+
+
+async def _progress(context: AdminContext, name: str, *, changed: bool) -> Row:
     days = context.archive_days
     return {
         "changed": changed,

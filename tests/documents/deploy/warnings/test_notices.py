@@ -26,9 +26,9 @@ ALERTS = re.compile(r"""['"]yellow['"]|(?i:['"]warning:)|\b(say_effects|warn|war
 """The ways to alert a user with a plain string."""
 OUTLETS = {
     "check.py": {"say_effects", "say_warnings", "compare_code", "print_differences"},
-    "deploy.py": {"deploy", "consent_to", "say_dropped", "rollback", "_say_losses"},
+    "deploy.py": {"deploy", "say_dropped"},
     "deploy_check.py": {"check_plans"},
-    "deployments.py": {"_compare", "roll_back_space"},
+    "deployments.py": {"prepare_deployment"},
 }
 """The functions that pass on notices, or effects that need consent. A new warning is a `Notice`, and needs no entry here."""
 

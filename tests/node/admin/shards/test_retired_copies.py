@@ -6,9 +6,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from cluster.errors import InvalidRequest
+from cluster.errors import ConsentRequired, InvalidRequest
 from cluster.node.admin.shards import retired_copies
-from cluster.node.admin.shards.retired_copies import SETTLING_MS, describe, give_up_retired_copies, keep_retired_copies
+from cluster.node.admin.shards.retired_copies import SETTLING_MS, describe, keep_retired_copies, prepare_giving_up
 from cluster.node.core.replicas.custody import KEPT_MS, RetiredCopy
 
 RECORD = Mock(shard=Mock(shard=2), labels=None, why="a/secret is corrupt")
@@ -18,7 +18,7 @@ REQUEST = {"node_id": "n1", "shard_id": 2}
 @pytest.fixture
 def context(monkeypatch):
     monkeypatch.setattr(retired_copies, "make_durable", AsyncMock())
-    found = Mock(wall_ms=lambda: 0, core=Mock(node="n1"))
+    found = Mock(cluster_id="c1", wall_ms=lambda: 0, core=Mock(node="n1"))
     found.core.replica_set.custody.copies.return_value = [RetiredCopy(RECORD, 5_000, True)]
     return found
 
@@ -51,5 +51,18 @@ async def test_the_time_to_keep_a_copy_is_bounded(context, keep_ms):
 
 async def test_a_request_for_another_node_gives_up_nothing(context):
     with pytest.raises(InvalidRequest, match="this is node n1"):
-        await give_up_retired_copies(context, {**REQUEST, "node_id": "n2"}, "ann@acme")
+        await prepare_giving_up(context, {**REQUEST, "node_id": "n2"})
     context.core.replica_set.custody.give_up.assert_not_called()
+
+
+async def test_consent_does_not_cover_a_copy_that_was_retired_later(context):
+    custody = context.core.replica_set.custody
+    shown = await prepare_giving_up(context, REQUEST)
+    custody.copies.return_value = [RetiredCopy(RECORD, 4_000, True)] * 2
+    with pytest.raises(ConsentRequired):
+        await (await prepare_giving_up(context, REQUEST)).run(shown.plan.digest)
+    custody.give_up.assert_not_called()
+
+    custody.copies.return_value.pop()
+    await (await prepare_giving_up(context, REQUEST)).run(shown.plan.digest)
+    custody.give_up.assert_called_once_with(2)

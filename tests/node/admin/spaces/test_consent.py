@@ -3,8 +3,7 @@
 import pytest
 
 from cluster.documents.deploy import bundle
-from cluster.documents.deploy.checks.wider_access import CONSENT
-from cluster.errors import InvalidBundle
+from cluster.errors import ConsentRequired
 from tests.node.admin.simulated_service import Admin
 
 SOURCE = """
@@ -64,16 +63,15 @@ async def admin():
         ("Room", "card", "badge", "broken-link: host would get no value"),
     ],
 )
-async def test_an_effect_is_refused_until_the_request_is_forced(admin, cls, old, new, effect):
+async def test_an_effect_is_refused_until_the_request_consents(admin, cls, old, new, effect):
     deployed = admin.core.metadata.space(SPACES[cls])
-    for fields in ({"check_only": True}, {"drop_fields": True}):
-        with pytest.raises(InvalidBundle) as raised:
-            await deploy(admin, cls, old, new, **fields)
-        found, last = raised.value.message.splitlines()
-        assert (effect in found, last) == (True, CONSENT), found
+    with pytest.raises(ConsentRequired) as raised:
+        await deploy(admin, cls, old, new, drop_fields=True)
+    _, found = raised.value.message.splitlines()
+    assert effect in found
     assert admin.core.metadata.space(SPACES[cls]) == deployed
 
-    assert (await deploy(admin, cls, old, new, force=True))["changed"]
+    assert (await deploy(admin, cls, old, new, consent=raised.value.details["digest"]))["changed"]
 
 
 async def test_a_compatible_export_and_spaces_that_change_together_need_no_consent(admin):
@@ -90,5 +88,5 @@ async def test_a_link_that_is_already_broken_needs_no_further_consent(admin):
 async def test_a_first_deployment_needs_consent_for_a_link_that_its_source_does_not_provide():
     admin = Admin()
     await deploy(admin, "Profile")
-    with pytest.raises(InvalidBundle, match=r"broken-link: host would get no value.*deploy profiles first"):
+    with pytest.raises(ConsentRequired, match=r"broken-link: host would get no value.*deploy profiles first"):
         await deploy(admin, "Room", "card", "badge")

@@ -1,12 +1,13 @@
 """Tests for what a node checks and reports when it deploys code, rolls it back, and lists it."""
 
 from dataclasses import replace
+from unittest.mock import ANY
 
 import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.stored_formats.rules import POLICY_RESOLUTION
-from cluster.errors import InvalidBundle
+from cluster.errors import ConsentRequired, InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.node.admin.spaces import commits
@@ -70,13 +71,14 @@ async def test_a_dry_run_describes_the_space_and_only_a_real_one_changes_it():
     code = encode(NOTE)
     space = {"name": "note", "code_hash": bundle.code_hash(code), "version": 1, "deployments": 0, "bundle_bytes": len(code)}
     unchanged = {"changed": False, "fields_dropped": [], "warnings": []}
-    assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged}
+    checked = await deploy(admin, NOTE, check_only=True)
+    assert checked == {"space": space, **unchanged, "plan": {"digest": ANY, "effects": []}}
 
     space["deployments"] = 1
     deployed = await deploy(admin, NOTE)
     assert deployed["changed"]
     assert deployed["space"] == space | {"deployed_by": OPERATOR, "deployed_at_ms": deployed["space"]["deployed_at_ms"]}
-    assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged}
+    assert await deploy(admin, NOTE, check_only=True) == {"space": space, **unchanged, "plan": {"digest": "", "effects": []}}
 
 
 async def test_source_files_get_the_current_format():
@@ -119,17 +121,17 @@ async def test_a_wider_rollout_of_the_same_code_is_checked_for_the_values_that_i
     admin.client.result(Kind.SEND, "a", "write", {"text": "kept"}, space="note")
     without_text = SECOND.replace('    text: str = ""\n', "")
     assert (await deploy(admin, without_text, force=True, plan={"keys": ["b"], "percent": 0}))["fields_dropped"] == []
-    with pytest.raises(InvalidBundle, match="text"):
+    with pytest.raises(ConsentRequired, match="text"):
         await deploy(admin, without_text)
 
 
-async def test_a_rollback_that_loses_nothing_is_not_held_back_and_its_code_can_be_deployed_again():
+async def test_a_rollback_that_loses_nothing_needs_no_consent_and_its_code_can_be_deployed_again():
     admin = Admin()
     for source in (NOTE, SECOND, THIRD):
         await deploy(admin, source)
     for version in (2, 1):
-        answer = await admin.call("RollbackSpace", space="note", keep_fields=True, keep_audience=True)
-        assert (answer["space"]["version"], "held_back" in answer) == (version, False)
+        answer = await admin.call("RollbackSpace", space="note")
+        assert answer["space"]["version"] == version
     assert (await deploy(admin, SECOND))["changed"]
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.errors import DocumentSuspended, InvalidBundle, InvalidRequest
+from cluster.foundation.consent import consenting
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.admin.spaces import commits, restamps
 from cluster.node.core.clients.listings import check_may_list
@@ -85,7 +86,7 @@ class Cluster(Admin):
 
     async def store(self, source, format=6, *, pinned=False, space="note", **fields):
         code = stored(bundle.from_source(source, name="note"), format, pinned=pinned).encode()
-        await self.call("DeploySpace", space=space, bundle=code, as_stored=True, force=True, **fields)
+        await consenting(self.call, "DeploySpace", space=space, bundle=code, as_stored=True, force=True, **fields)
 
     async def deploy(self, source):
         return await self.call("DeploySpace", space="note", bundle=bundle.from_source(source, name="note").encode())
@@ -149,13 +150,13 @@ async def test_a_rolled_back_space_is_restamped_and_cannot_return_to_old_code():
     cluster = await with_note()
     await cluster.store(version(2))
     cluster.run(Kind.SEND, "arm")
-    await cluster.call("RollbackSpace", space="note")
+    await consenting(cluster.call, "RollbackSpace", space="note")
     await cluster.call("FinishUpgrade")
     assert cluster.run(Kind.READ)["left"] == 1
     assert cluster.peek().program.semantics == bundle.FORMAT
 
     with pytest.raises(InvalidRequest, match="deploy its source with version 3"):
-        await cluster.call("RollbackSpace", space="note")
+        await consenting(cluster.call, "RollbackSpace", space="note")
     with pytest.raises(InvalidBundle, match="had version 2 already"):
         await cluster.deploy(NOTE + "# changed")
 
@@ -163,7 +164,7 @@ async def test_a_rolled_back_space_is_restamped_and_cannot_return_to_old_code():
 async def with_rolled_back_note(format):
     cluster = await with_note(format=format)
     await cluster.store(version(2), format)
-    await cluster.call("RollbackSpace", space="note")
+    await consenting(cluster.call, "RollbackSpace", space="note")
     return cluster
 
 
@@ -223,7 +224,7 @@ async def test_the_remedy_for_an_imported_rollout_is_no_rollback_to_suspended_co
 async def roll_back_without_return(cluster):
     converts = FAILING.replace("raise ValueError", "self.left = 'one'")
     await cluster.store(version(2).replace("left: int = field.public(1)", 'left: str = field.public("")') + converts)
-    await cluster.call("RollbackSpace", space="note")
+    await consenting(cluster.call, "RollbackSpace", space="note")
 
 
 OBSTACLES = {

@@ -3,9 +3,9 @@
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT, Bundle, code_hash
-from cluster.documents.deploy.checks.wider_access import CONSENT, authors_stamp
+from cluster.documents.deploy.checks.wider_access import authors_stamp
 from cluster.documents.stored_formats.stamp import Stamp
-from cluster.errors import InvalidBundle
+from cluster.errors import ConsentRequired
 from tests.node.admin.simulated_service import Admin
 from tests.stored_bundles import stored
 
@@ -35,14 +35,12 @@ async def deploy(admin, bundle, **fields):
 
 
 async def check_consent(admin, bundle, places):
-    """Check that a deployment is refused for exactly these places, and succeeds if it is forced."""
-    for check_only in (True, False):
-        with pytest.raises(InvalidBundle) as raised:
-            await deploy(admin, bundle, check_only=check_only)
-        *found, last = raised.value.message.splitlines()
-        assert ([each.partition(": access: ")[0] for each in found], last) == (places, CONSENT)
-    forced = await deploy(admin, bundle, force=True)
-    assert (forced["changed"], forced["warnings"]) == (True, found)
+    """Check that a deployment is refused for exactly these places, and succeeds with consent."""
+    with pytest.raises(ConsentRequired):
+        await deploy(admin, bundle, force=True)
+    plan = (await deploy(admin, bundle, check_only=True))["plan"]
+    assert [each["text"].partition(": access: ")[0] for each in plan["effects"]] == places
+    assert (await deploy(admin, bundle, consent=plan["digest"]))["changed"]
 
 
 @pytest.mark.parametrize(("format", "pinned"), [(1, False), (3, True), (6, False), (7, True)])
