@@ -15,6 +15,7 @@ BREAKS: Final = {
     "`EditionWarning`": r"python cluster\.errors\.EditionWarning was removed|json moot dev .* lost \.printed",
     "the key `viewers_chosen`": r"json moot .* lost \S*\.viewers_chosen",
     "the key `warns`": r"json moot space explain .* lost \.warns",
+    "`--cluster-only`": r"cli moot (context add|token create) lost --cluster-only",
     "`grpc_server`": r"(setting grpc_server|variable MOOT_GRPC_SERVER) was removed|cli moot .* lost --grpc-server=",
 }
 """The changelog's words for each break, and a regular expression for what `surface.breaks` reports about it."""
