@@ -17,6 +17,7 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import cannot_listen, command, print_line, say, wants_json
+from cluster.cli.selection import with_selection
 from cluster.foundation.http2.listening import disable_nagle
 from cluster.tools.local.connections import NamedCluster
 from cluster.tools.local.ports import HOST
@@ -100,7 +101,8 @@ async def _serve(access: NamedCluster, listening: socket.socket, key: str, targe
         return [kept.at(each) for each in kept.local.addresses]
 
     actions = None if target is None else Actions(target)
-    serving = asyncio.ensure_future(DashboardServer(current_routes, access.local, key, actions).serve(listening))
+    server = DashboardServer(current_routes, access.local, key, actions, with_selection)
+    serving = asyncio.ensure_future(server.serve(listening))
     if tied:
         asyncio.get_running_loop().add_reader(sys.stdin.fileno(), serving.cancel)
     try:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from typing import Any, Final
 
 from cluster.errors import InvalidRequest, OutcomeUnknown
 from cluster.foundation.import_alias import PACKAGE
+from cluster.foundation.suggestions import command_line
 from cluster.ids import DocumentId, Principal
 
 TIMEOUT_S: Final = 120.0
@@ -39,17 +39,17 @@ class Actions:
         """Return the arguments of the `moot` command. Raises InvalidRequest if a field is missing or invalid."""
         if name not in _COMMANDS:
             raise InvalidRequest(f"the dashboard has no action {name!r}")
-        return [*_COMMANDS[name](fields), *self.target]
+        return _COMMANDS[name](fields)
 
     def line(self, name: str, fields: Fields) -> str:
-        """Return the command as a shell-quoted line."""
-        return shlex.join(["moot", *self.command(name, fields)])
+        """Return the command as a line for a shell. It omits `target`, which may contain a secret."""
+        return command_line(self.command(name, fields))
 
     async def run(self, name: str, fields: Fields) -> Any:
         """Run the command and return its --json output. A failure is returned as {"error": ...}."""
         process = await asyncio.create_subprocess_exec(
             # -P prevents a `token.py` or `moot.py` in the working directory from being imported.
-            *(sys.executable, "-P", "-m", PACKAGE, *self.command(name, fields), "--json"),
+            *(sys.executable, "-P", "-m", PACKAGE, *self.command(name, fields), *self.target, "--json"),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,

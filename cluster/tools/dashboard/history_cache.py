@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.documents.state.patches.differences import diff
 from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, InvalidRequest, PermissionDenied, ReplayDiffers
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.cursor import Cursor
 from cluster.replay.file import CODE_BRINGING, command_row, position_of
@@ -157,7 +158,7 @@ class HistoryCache:
             else:
                 found = await asyncio.to_thread(lambda: msgspec.json.encode(past.at(step, who)))
         if len(found) > ANSWER_BYTES_MAX:
-            raise InvalidRequest(f"this state is too large to display; use moot doc show {target}")
+            raise InvalidRequest(f"this state is too large to display; use {moot('doc show', target)}")
         return found
 
     async def why(self, target: DocumentId, path: str) -> list[Row]:
@@ -193,9 +194,8 @@ class HistoryCache:
 
 async def _open_history(target: DocumentId, routes: Mapping[str, NodeRoute], ask: Ask, inspected: Any) -> CachedHistory:
     if inspected.position.index > COMMANDS_MAX:
-        why_not = (
-            f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
-        )
+        show = moot("doc show", target, at="INDEX")
+        why_not = f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use {show}"
         return await _recent(target, ask, why_not)
 
     found = await best_export(routes, target)

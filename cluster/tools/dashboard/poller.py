@@ -6,7 +6,6 @@ Rates and percentiles are computed from consecutive responses of a node, so rest
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -30,8 +29,6 @@ ASK_AGAIN_S: Final = 60.0
 """The delay before polling a node again that rejected the counters call or does not implement it."""
 
 REFUSED: Final = "moot_calls_refused_total"
-
-_COMMAND: Final = re.compile(r"moot(?: (?!lists\b|shows\b)-{0,2}[\w./:,=-]*\w)+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,13 +173,3 @@ def percentile(calls: Mapping[int, int], share: float) -> float | None:
         if calls[at_most_us] and wanted <= 0:
             return at_most_us / 1000
     return None
-
-
-def parts_of(text: str) -> list[Row]:
-    """Split a suggested next step into plain text and copyable commands."""
-    parts: list[Row] = []
-    end = 0
-    for found in _COMMAND.finditer(text):
-        parts += [{"text": text[end : found.start()]}, {"command": found[0]}]
-        end = found.end()
-    return [part for part in (*parts, {"text": text[end:]}) if part != {"text": ""}]

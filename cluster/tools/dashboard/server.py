@@ -37,13 +37,14 @@ from starlette.routing import Route
 
 from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
 from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.suggestions import split_at_commands
 from cluster.ids import DocumentId, Principal, check_space
 from cluster.router.http.guard import Guard, Site
 from cluster.router.http.responses.errors import STATUSES
 from cluster.router.http_server import HOST, settings_of
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.dashboard.history_cache import HistoryCache
-from cluster.tools.dashboard.poller import MetricsPoller, parts_of
+from cluster.tools.dashboard.poller import MetricsPoller
 from cluster.tools.dashboard.search import search
 from cluster.tools.dashboard.shards import SHOWN_MAX, shards_page
 from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all, ask_documents, ask_one
@@ -90,6 +91,7 @@ class DashboardServer:
     local: the node processes, if the cluster runs on this machine.
     key: the secret that clients must present; empty if every local user has full access to the cluster anyway.
     actions: the changes that the UI may make; None for a read-only dashboard.
+    with_selection: adds the options that select the cluster to the commands in a text.
     """
 
     def __init__(
@@ -98,8 +100,10 @@ class DashboardServer:
         local: Processes | None = None,
         key: str = "",
         actions: Actions | None = None,
+        with_selection: Callable[[str], str] = str,
     ) -> None:
         self._actions = actions
+        self._with_selection = with_selection
         self._routes = node_routes
         self._key = key
         self._changed = asyncio.Event()
@@ -124,7 +128,7 @@ class DashboardServer:
         routes += [Route(f"/api/{name}", self._guard(call), methods=["POST"]) for name, call in orders.items()]
 
         handlers: dict[Any, Any] = {
-            ClusterError: _error_response,
+            ClusterError: self._error_response,
             HTTPException: handle_http_error,
             Exception: handle_internal_error,
         }
@@ -168,6 +172,17 @@ class DashboardServer:
 
         return answer
 
+    async def _error_response(self, request: Request, error: Exception) -> Response:
+        assert isinstance(error, ClusterError)
+        only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
+        step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
+        message = self._with_selection(error.message)
+        body = {"reason": error.reason, "message": message, "next": self._step(step), "details": error.details}
+        return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))
+
+    def _step(self, text: str) -> list[Row]:
+        return parts_of(self._with_selection(text))
+
     # -- the cluster -------------------------------------------------------------------------------------------------
 
     async def _live(self, request: Request) -> Response:
@@ -203,11 +218,11 @@ class DashboardServer:
                 for address, error in status["errors"].items()
             ]
             for last in found[-1:]:
-                last["next"] = parts_of(status["next"])
+                last["next"] = self._step(status["next"])
             return {**status, "findings": found}
         kept = {name: value for name, value in status.items() if name not in STATUS_LEFT_OUT}
         kept["busy"] = added_up(status["recent_work"])
-        return {**kept, "findings": [{**each, "next": parts_of(each["next"])} for each in status["findings"]]}
+        return {**kept, "findings": [{**each, "next": self._step(each["next"])} for each in status["findings"]]}
 
     async def _shards(self, request: Request) -> Response:
         status = self._readings.status
@@ -236,7 +251,7 @@ class DashboardServer:
             }
             for space in listed
         ]
-        return JSONResponse({"spaces": rows})
+        return JSONResponse({"spaces": rows, "deploy": self._with_selection("moot space deploy NAME FILE")})
 
     # -- documents ---------------------------------------------------------------------------------------------------
 
@@ -288,7 +303,7 @@ class DashboardServer:
 
     async def _line(self, request: Request) -> Response:
         actions, order = await self._parse_order(request)
-        return JSONResponse({"line": actions.line(order.action, order.fields)})
+        return JSONResponse({"line": self._with_selection(actions.line(order.action, order.fields))})
 
     async def _do(self, request: Request) -> Response:
         actions, order = await self._parse_order(request)
@@ -347,9 +362,6 @@ async def _file(request: Request) -> Response:
     return Response(content, media_type=kind)
 
 
-async def _error_response(request: Request, error: Exception) -> Response:
-    assert isinstance(error, ClusterError)
-    only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
-    step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
-    body = {"reason": error.reason, "message": error.message, "next": parts_of(step), "details": error.details}
-    return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))
+def parts_of(text: str) -> list[Row]:
+    """Split a suggested next step into plain text and copyable commands."""
+    return [{"command" if index % 2 else "text": part} for index, part in enumerate(split_at_commands(text)) if part]

@@ -37,6 +37,7 @@ from cluster.errors import ConfigurationInvalid, InvalidRequest, OperatorError, 
 from cluster.foundation.config import ENVIRONMENT_PREFIX, SHARDS_DEFAULT, InitialNode, NodeConfig
 from cluster.foundation.durable_files import replace_file
 from cluster.foundation.private_directories import keep_private, private
+from cluster.foundation.suggestions import moot
 from cluster.ids import NodeId
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.tools.local.launcher import LAUNCHER, PROGRAMS, Child
@@ -511,7 +512,7 @@ class LocalCluster:
                     return  # the node itself, under a process ID that the registry does not have
                 if (directory.parent / "cluster.json").exists():
                     who = f"a node of another cluster, {directory.parent} (process {process.pid})"
-                    next_step = f"stop that cluster: moot down --data {directory.parent}"
+                    next_step = f"stop that cluster: {moot('down', data=directory.parent)}"
 
         raise AddressTaken(
             f"port {port} belongs to {node.node_id} of {self.folder}, but is in use by {who}",

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from cluster.errors import Applied, ClusterError, NotLeader, OutcomeUnknown, RetryableError, Unavailable
 from cluster.foundation.command_errors import CommandFailed, Exit
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import first_answers, gateways
 from cluster.v1 import admin_pb2
@@ -53,7 +54,7 @@ def recovery_advice(missing: Sequence[str]) -> str:
     names = ", ".join(missing)
     return (
         f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had, "
-        f"adding --archive if the nodes have one: moot shards recover --lost {','.join(missing)} --dry-run"
+        f"adding --archive if the nodes have one: {moot('shards recover', lost=','.join(missing), dry_run=True)}"
     )
 
 
@@ -68,7 +69,7 @@ async def check_quorum(shard: int, addresses: Sequence[NodeRoute]) -> None:
     missing: list[str] = next((each["missing"] for each in await lost_quorums(addresses) if each["shard"] == shard), [])
     raise _no_leader(
         f"shard {shard} has no leader: no majority of its voters is alive",
-        recovery_advice(missing) if missing else "moot shards list shows which nodes are missing",
+        recovery_advice(missing) if missing else "`moot shards list` shows which nodes are missing",
     )
 
 
@@ -156,7 +157,7 @@ class ShardLeader:
         if now - self._leaderless_since >= ELECTION_S:
             raise _no_leader(
                 f"shard {self.shard} has had no leader for {ELECTION_S:.0f} s, although a majority of its voters is alive",
-                f"find the cause: moot shards list --halted; moot shards show {self.shard}",
+                f"find the cause: moot shards list --halted; {moot('shards show', self.shard)}",
             )
         if now - self._checked >= CHECK_EVERY_S:
             self._checked = now
@@ -172,7 +173,7 @@ class ShardLeader:
                 raise CommandFailed(
                     f"no leader of shard {self.shard} responded in time; last error: {self.trouble}",
                     state="the request may have taken effect",
-                    next_step=f"moot shards show {self.shard}; then retry",
+                    next_step=f"{moot('shards show', self.shard)}; then retry",
                     code=Exit.UNREACHABLE,
                     reason="NO_LEADER",
                 )

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from cluster.foundation.humanize import counted, duration
+from cluster.foundation.suggestions import moot
 
 SYNC_MS_MAX: Final = 100
 """The same threshold as in the alert MootDiskSlow. A healthy disk takes at most a tenth of this."""
@@ -33,7 +34,7 @@ def slow_disks(rows: Rows) -> Bottlenecks:
         if row["syncs"] >= SYNCS_MIN and row["sync_ms"] >= SYNC_MS_MAX:
             name = row["node_id"]
             text = f"{name}: its disk is slow: a sync takes {duration(row['sync_ms'])}"
-            yield text, f"check what else writes to that disk; if the disk is failing: moot node drain {name}"
+            yield text, f"check what else writes to that disk; if the disk is failing: {moot('node drain', name)}"
 
 
 def lost_packets(rows: Rows) -> Bottlenecks:
@@ -56,7 +57,7 @@ def lost_packets(rows: Rows) -> Bottlenecks:
         (name,) = common
         others = ", ".join(sorted(frozenset.union(*links) - common))
         text = f"the network loses packets between {name} and {others}: {resent}"
-        yield text, f"check the network of {name}; until it is fixed: moot node drain {name}"
+        yield text, f"check the network of {name}; until it is fixed: {moot('node drain', name)}"
     else:
         names = sorted(frozenset.union(*links))
         text = f"the network loses packets between {', '.join(names[:-1])} and {names[-1]}: {resent}"
@@ -71,10 +72,10 @@ def failing_code(rows: Rows) -> Bottlenecks:
     for space, each in list(most.items())[:SHOWN_MAX]:
         where = f", last in {each['handler']}" if each["handler"] else ""
         text = f"the code of {space} has failed {counted(each['count'], 'time')} recently{where}"
-        next_step = f"moot space errors {space}"
+        next_step = moot("space errors", space)
         if each["replaced_ago_ms"] is not None and each["replaced_ago_ms"] <= DEPLOYED_LATELY_MS:
             text += f"; it was deployed {duration(each['replaced_ago_ms'])} ago"
-            next_step += f"; if the deployment is the cause: moot space rollback {space}"
+            next_step += f"; if the deployment is the cause: {moot('space rollback', space)}"
         yield text, next_step
 
 

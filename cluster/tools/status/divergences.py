@@ -18,7 +18,10 @@ _LIST: Final = "moot doc divergences"
 _UNHEALED: Final = {
     "waiting": ("its replicas differ, and it rejects commands until enough voters respond", f"start them; {_LIST}"),
     "healing": ("a replica was outvoted and is not repaired yet", _LIST),
-    "frozen": ("its replicas differ, and it is frozen", f"{_LIST}; then choose a replica: moot doc thaw"),
+    "frozen": (
+        "its replicas differ, and it is frozen",
+        f"{_LIST}; then choose a replica: moot doc thaw SPACE/KEY --from NODE --reason TEXT",
+    ),
 }
 
 

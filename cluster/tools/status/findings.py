@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from cluster.documents.stored_formats.releases import MUST_BE_DEPLOYED
 from cluster.foundation.humanize import counted, duration, moment, numbers, size
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
@@ -94,7 +95,7 @@ def _redundancy(model: ClusterModel) -> Iterator[Finding]:
         if model.short_of_voters.issuperset(shards):
             continue  # on its way from three voters to five, a shard has four, of which two may have to share a host
         text = f"{numbers(shards)} would not survive the loss of host {host}, although there are enough hosts"
-        remedy = "wait for the replicas to move (moot shards why), or move them yourself: moot shards move"
+        remedy = "wait for the replicas to move (moot shards why), or move them: moot shards move SHARD --from NODE --to NODE"
         yield finding("error", "hosts", text, remedy)
 
     for host, shared in model.shared_copies.items():
@@ -123,7 +124,7 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
     for texts in frozen_warnings(data.get("frozen", ())):
         yield finding("warning", "frozen", *texts)
     for row in data.get("suspensions", ()):
-        yield finding("warning", "suspended", row["what"], f"moot space show {row['space']}")
+        yield finding("warning", "suspended", row["what"], moot("space show", row["space"]))
     for texts in failure_warnings(data.get("failing_spaces", ())):
         yield finding("warning", "failed_commands", *texts)
 
@@ -189,7 +190,7 @@ def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
         text = f"space {space}: " + "; ".join(found)
         remedy = "once all nodes are upgraded, run: moot node finish-upgrade"
         if MUST_BE_DEPLOYED in text:
-            remedy = f"test its source with this release, and deploy it: moot space deploy {space} FILE"
+            remedy = f"test its source with this release, and deploy it: {moot('space deploy', space, 'FILE')}"
         yield finding("warning", "privacy", text, remedy)
 
 
@@ -204,7 +205,7 @@ def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:
         when = f"expires in {left}" if left_ms > 0 else "has expired"
         if what == "former_secrets":
             text = f"client credentials from before the secret rotation expire in {left}"
-            yield finding("note", "expiry", text, "issue new credentials: moot token create --context")
+            yield finding("note", "expiry", text, "issue new credentials: moot token create USER --ttl TIME --context FILE")
         elif what == "client_certificate":
             nodes = ", ".join(row["node_id"] for row in rows if row["at_ms"] - now_ms <= EXPIRES_SOON_MS)
             text = f"{nodes}: the client_certificate {when}" + ("" if left_ms > 0 else ", so clients reject the connection")
@@ -212,7 +213,7 @@ def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:
             yield finding("warning" if left_ms > 0 else "error", "expiry", text, next_step)
         else:
             text = f"the CA certificate for {what.removeprefix('issuer:')} {when}; it is required to fetch new signing keys"
-            yield finding("warning", "expiry", text, "provide the new certificate: moot authority add --ca")
+            yield finding("warning", "expiry", text, "provide the new certificate: moot authority add NAME --ca FILE")
 
 
 # -- nodes -----------------------------------------------------------------------------------------------------------
@@ -256,9 +257,9 @@ def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
         host = worked_on.get("host")
         left_ms = max(0, worked_on["until_ms"] - now_ms)
         name = f"host {host}" if host else worked_on["node_id"]
-        argument = f"--host {host}" if host else name
+        end = moot("node maintenance --host", host, end=True) if host else moot("node maintenance", name, end=True)
         text = f"{name} is under maintenance for {duration(left_ms)} more: it leads no shards and its replicas stay in place"
-        yield finding("note", "maintenance", text, f"moot node maintenance {argument} --end")
+        yield finding("note", "maintenance", text, end)
 
 
 def _releases(data: dict[str, Any]) -> Iterator[Finding]:

@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import Row
 
 FROZEN_SHOWN_MAX: Final = 5
 SPACES_SHOWN_MAX: Final = 5
 KEYS_SHOWN_MAX: Final = 3
-_ISOLATE: Final = "moot shards isolate {shard} {raft_index} {offset} --reason TEXT"
 
 REMEDIES: Final = {
-    "command": _ISOLATE,
+    "command": "{isolation}",
     "asking": "wait a few seconds: the node is checking whether other replicas have applied the command",
     "rebuilding": "wait: the replica is being rebuilt from one that has applied the command",
     "isolating": "wait: the command is being isolated",
     "quorum": "start the nodes that are down; without a majority the command cannot be isolated",
     "system": "remove the cause (memory, release), delete suspects.json in the data directory of {node_id}, and restart it",
     "code": "restart {node_id} with a release, packages and memory that can run the code",
-    "log": "restart {node_id}; if this recurs, replace its replica: moot shards move {shard} --from {node_id} --to NODE",
+    "log": "restart {node_id}; if this recurs, replace its replica: {replacement}",
     "failed": "restart {node_id}, and report the traceback in its log as a bug: moot support bundle",
     "damaged": "wait: the shard's leader rebuilds the replica",
     "only_copy": "no other voter can rebuild it: keep the data directory of {node_id}, and see moot backup restore --help",
     "diverged": "moot doc divergences",
     "stalled": "wait; if this persists, start the nodes that are down: they may have the code",
-    "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",
+    "parked": "start the nodes that are down; if they are gone or lost power, accept the loss: {isolation}",
     "split": "wait: it resumes when the parked document does",
     "lost": "wait: the shard's leader replaces the replica",
     "only_voter": "copy the data directory of {node_id}, then: {recovery}",
@@ -35,15 +34,21 @@ REMEDIES: Final = {
 }
 
 
-def recovery_command(what: str, archive_options: str) -> str:
-    """Return the command that previews a recovery. `what` is its --lost or --shard option."""
-    return " ".join(filter(None, ("moot shards recover", what, archive_options, "--dry-run")))
+def recovery_command(archive_options: Row, *, lost: Iterable[str] = (), shard: int | None = None) -> str:
+    """Return the command that previews the recovery of one shard, or from the loss of nodes."""
+    return moot("shards recover", lost=",".join(sorted(lost)) or None, shard=shard, **archive_options, dry_run=True)
 
 
-def remedy_of(row: dict[str, Any], archive_options: str = "") -> str:
+def remedy_of(row: Row, archive_options: Row | None = None) -> str:
     """Return the next step for a row of `halted`."""
-    recovery = recovery_command(f"--shard {row['shard']}", archive_options)
-    return REMEDIES.get(row["kind"], "moot shards list --halted").format(**row, recovery=recovery)
+    shard = row["shard"]
+    command = (shard, row.get("raft_index"), row.get("offset"))
+    return REMEDIES.get(row["kind"], "moot shards list --halted").format(
+        node_id=row["node_id"],
+        isolation=moot("shards isolate", *command, reason="TEXT", unsafe=row["kind"] == "parked"),
+        replacement=moot("shards move", shard, from_=row["node_id"], to="NODE"),
+        recovery=recovery_command(archive_options or {}, shard=shard),
+    )
 
 
 def text_of(row: dict[str, Any]) -> str:
@@ -56,11 +61,11 @@ def text_of(row: dict[str, Any]) -> str:
 def frozen_warnings(documents: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield a message and a next step for each document that was frozen after aborts or an isolation."""
     for document in documents[:FROZEN_SHOWN_MAX]:
-        cause = f"moot space errors {document.partition('/')[0]}"
-        thaw = f"moot doc repair {shlex.quote(document)} --thaw --reason TEXT"
+        cause = moot("space errors", document.partition("/")[0])
+        thaw = moot("doc repair", document, thaw=True, reason="TEXT")
         yield f"{document} is frozen: its commands were aborted or isolated", f"fix the cause ({cause}), then: {thaw}"
     if len(documents) > FROZEN_SHOWN_MAX:
-        yield "more documents are frozen", "moot status --json lists them as `frozen`"
+        yield "more documents are frozen", "`moot status --json` lists them as `frozen`"
 
 
 def failing_spaces(statuses: Iterable[Any]) -> list[Row]:
@@ -81,9 +86,12 @@ def failure_warnings(spaces: Sequence[Row]) -> Iterator[tuple[str, str]]:
         others = " and others" if len(row["keys"]) > KEYS_SHOWN_MAX else ""
         text = f"alarms or other unattended commands have failed in {names}{others}, and are not retried"
         if row["kept"]:
-            yield text, f"list them: moot doc failures {space}; fix the cause, then: moot doc failures {space} --repeat"
+            yield (
+                text,
+                f"list them: {moot('doc failures', space)}; fix the cause, then: {moot('doc failures', space, repeat=True)}",
+            )
         else:
             durable = "to make later failures durable and repeatable: moot node finish-upgrade"
-            yield text, f"find them before the nodes restart: moot space errors {space}; {durable}"
+            yield text, f"find them before the nodes restart: {moot('space errors', space)}; {durable}"
     if len(spaces) > SPACES_SHOWN_MAX:
-        yield "more spaces have failed commands", "moot status --json lists them as `failing_spaces`"
+        yield "more spaces have failed commands", "`moot status --json` lists them as `failing_spaces`"

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from cluster.foundation.humanize import duration
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import row_of
 
 SLOW_MS: Final = 500
@@ -109,11 +110,11 @@ def _document(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
 
 def _principal(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
     space, _ = _most(rows, "spaces")
-    return f"the requests of {name}", f"check its usage: moot space usage {space}"
+    return f"the requests of {name}", f"check its usage: {moot('space usage', space)}"
 
 
 def _space(name: str, rows: Sequence[dict[str, Any]]) -> tuple[str, str]:
-    return f"the space {name}", f"check its usage: moot space usage {name}"
+    return f"the space {name}", f"check its usage: {moot('space usage', name)}"
 
 
 def _by(principal: str | None, reads: bool) -> str:
@@ -125,6 +126,6 @@ def _by(principal: str | None, reads: bool) -> str:
 def _suggest_remedy(name: str, reads: bool) -> str:
     space = name.partition("/")[0]
     if reads:
-        return f"make its views smaller, or split the document; to see its readers: moot space usage {space}"
-    less = f"make its handlers cheaper (moot space errors {space}), or limit their steps"
-    return f"{less}: moot space settings {space} --set steps_max=100000"
+        return f"make its views smaller, or split the document; to see its readers: {moot('space usage', space)}"
+    less = f"make its handlers cheaper ({moot('space errors', space)}), or limit their steps"
+    return f"{less}: {moot('space settings', space, set='steps_max=100000')}"

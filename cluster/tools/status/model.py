@@ -6,7 +6,6 @@ redundancy has one answer here, so the parts of the output cannot contradict eac
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from functools import cached_property
@@ -225,16 +224,17 @@ def _by_shard(replicas: Iterable[tuple[ShardId, NodeId]]) -> dict[ShardId, set[N
     return found
 
 
-def _archive_options(archive: Row | None) -> str:
+def _archive_options(archive: Row | None) -> Row:
     """Return the options for the archive. A node that has stopped archiving may have found that it is not this cluster's."""
     rows = [row for row in archive["nodes"] if not row["ended"]] if archive else []
     if not rows:
-        return ""
+        return {}
     row = max(rows, key=lambda each: bool(each["location"]))
-    words = ["--archive", row["location"] or "STORE"]
-    words += ["--key-file", row["key_file"]] if row["key_file"] else []
-    words += ["--machine-credentials"] if row["machine_credentials"] else []
-    return shlex.join(words)
+    return {
+        "archive": row["location"] or "STORE",
+        "key_file": row["key_file"] or None,
+        "machine_credentials": row["machine_credentials"],
+    }
 
 
 def find_cut_off(links: list[Row]) -> set[NodeId]:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from typing import Final
 
 from cluster.foundation.humanize import counted, duration, natural_order, numbers, size
+from cluster.foundation.suggestions import moot
 from cluster.ids import NodeId, is_router, name_of
 from cluster.node.transport.peer import Refusal
 from cluster.tools.rpc.rows import Row
@@ -99,7 +100,7 @@ def _explain_absence(model: ClusterModel, node: NodeId) -> Finding | None:
     if row["labels"].get("host") == maintenance["host"] if maintenance.get("host") else node == maintenance.get("node_id"):
         return _error("node", f"{_absence(row)}, under maintenance", "start it again")
     if not runs:
-        return _error("node", f"{_absence(row)}: its process is {row['process']}", f"moot restart {node}")
+        return _error("node", f"{_absence(row)}: its process is {row['process']}", moot("restart", node))
     if _is_stranded_on_loopback(model, node):
         text = f"{_absence(row)}: it advertises the loopback address {row['peer_address']}, which other machines cannot dial"
         return _error("node", text, "set `host` or `advertise` to the network address of its machine, and restart it")

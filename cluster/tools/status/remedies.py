@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence, Set
 
 from cluster.foundation.humanize import numbers
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.halts import recovery_command, remedy_of
@@ -18,20 +19,19 @@ def for_down_nodes(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
     """Return the remedy for one node that is down, or for all nodes of a host or zone."""
     if set(nodes) <= set(model.data["recovery_unfinished"]):
         return ""  # they may be fenced already
-    start = f"start it, or investigate: moot nodes --why {nodes[0]}"
+    start = f"start it, or investigate: {moot('nodes', why=nodes[0])}"
     if not model.can_change_members:
         return start
 
     first = "add a machine (moot node invite), then: " if model.lacks_nodes_without(set(nodes)) else ""
     whole_hosts = model.hosts(model.nodes)
-    targets: list[str] = []
+    removals: list[str] = []
     for host, there in model.hosts(nodes):
         if len(there) > 1 and (host, there) in whole_hosts:
-            targets.append(f"--host {host}")
+            removals.append(moot("node decommission --host", host))
         else:
-            targets += there
-    removals = " && ".join(f"moot node decommission {target}" for target in targets)
-    return f"{start}; if it is permanently lost: {first}{removals}"
+            removals += [moot("node decommission", node) for node in there]
+    return f"{start}; if it is permanently lost: {first}{' && '.join(removals)}"
 
 
 def for_full_disk(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
@@ -39,7 +39,7 @@ def for_full_disk(model: ClusterModel, nodes: Sequence[NodeId]) -> str:
     free = "free up disk space or enlarge the disk; no restart is needed"
     leading = [node for node in nodes if model.nodes[node]["shards_led"]]
     if leading and model.can_change_members:
-        return f"{free}; meanwhile, move its leaders away: moot node drain {leading[0]}"
+        return f"{free}; meanwhile, move its leaders away: {moot('node drain', leading[0])}"
     return free
 
 
@@ -47,9 +47,9 @@ def for_missing_directory(model: ClusterModel, node: NodeId) -> str:
     """Return the remedy for a running node whose data directory is missing."""
     keep = "do not restart it; if the directory was moved, move it back"
     if not model.can_change_members or model.tolerance.stopped:
-        return f"{keep}; otherwise save each space now: moot space export"
+        return f"{keep}; otherwise save each space now: moot space export SPACE FILE"
     first = "add a machine (moot node invite), then: " if model.lacks_nodes_without({node}) else ""
-    return f"{keep}; otherwise: {first}moot node decommission {node}"
+    return f"{keep}; otherwise: {first}{moot('node decommission', node)}"
 
 
 def for_lost_quorum(model: ClusterModel) -> str:
@@ -80,7 +80,7 @@ def for_leaderless(model: ClusterModel, shards: Set[int]) -> str:
         if model.down:
             steps = f"start the nodes that are down; if they are permanently lost: {_recovery_without(model, model.down)}"
         else:
-            steps = f"copy the data directories, then: {recovery_command(f'--shard {min(lost_logs)}', model.archive_options)}"
+            steps = f"copy the data directories, then: {recovery_command(model.archive_options, shard=min(lost_logs))}"
         rest = f"if none succeeds, lost logs have left {numbers(sorted(lost_logs))} without a quorum: {steps}"
     elif model.down:
         rest = (
@@ -109,7 +109,7 @@ def _recovery_without(model: ClusterModel, lost: Iterable[NodeId]) -> str:
     first = f"free up disk space on {', '.join(sorted(model.full))}, then " if model.full else ""
     if model.system_halts("system"):
         first += "end the halt of shard 0, then "
-    return first + recovery_command(f"--lost {','.join(sorted(lost))}", model.archive_options)
+    return first + recovery_command(model.archive_options, lost=lost)
 
 
 def _unless_final(model: ClusterModel, remedy: str) -> str:

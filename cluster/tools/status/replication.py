@@ -6,6 +6,7 @@ While the cluster adds the replicas by itself, the finding is a note with the pr
 from __future__ import annotations
 
 from cluster.foundation.humanize import counted, numbers
+from cluster.foundation.suggestions import moot
 from cluster.tools.status.finding import Finding, finding
 from cluster.tools.status.model import ClusterModel
 
@@ -40,8 +41,10 @@ def _obstacle(model: ClusterModel) -> tuple[str, str] | None:
     """Return what keeps a cluster with enough nodes from adding replicas until an operator acts, and the remedy."""
     data = model.data
     if data.get("awaits_hosts"):
-        release = "; or, to stay on one host: moot backup release" if data["alarms_held"] else ""
-        return "no more are added while all nodes share one host", f"add a node on another host: moot node invite{release}"
+        remedy = "add a node on another host: moot node invite"
+        if data["alarms_held"]:
+            remedy += "; or, to stay on one host: moot backup release"
+        return "no more are added while all nodes share one host", remedy
     placement = data["placement"]
     if placement is None:
         return None  # it has its own finding
@@ -50,7 +53,7 @@ def _obstacle(model: ClusterModel) -> tuple[str, str] | None:
     if placement["frozen"]:
         return "placement is frozen", "moot shards thaw"
     if frozen := sorted(model.short_of_voters.intersection(placement["frozen_shards"])):
-        return f"placement is frozen for {numbers(frozen)}", f"moot shards thaw {frozen[0]}"
+        return f"placement is frozen for {numbers(frozen)}", moot("shards thaw", frozen[0])
     if placement["standstill"]:
         return "automatic placement is paused", "moot shards why"
     return None

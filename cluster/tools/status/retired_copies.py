@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from cluster.foundation.humanize import moment, natural_order, numbers
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import Row, row_of
 
 
@@ -22,18 +23,13 @@ def retired_findings(rows: Sequence[Row]) -> Iterator[tuple[str, str, str]]:
         own = [row for row in rows if row["node_id"] == node]
         if uncovered := [row for row in own if row["uncovered"]]:
             text = f"{_keeps(node, uncovered)} with data that no replica has{_expiry(uncovered)}"
-            yield (
-                "warning",
-                text,
-                f"keep it longer, or give it up now: moot shards retired keep|give-up {_format_arguments(uncovered[0])}",
-            )
+            shard = uncovered[0]["shard"]
+            keep = moot("shards retired keep", shard, node=node)
+            give_up = moot("shards retired give-up", shard, node=node)
+            yield "warning", text, f"keep it longer: {keep}; or give it up now: {give_up}"
         if waiting := [row for row in own if not row["uncovered"]]:
             text = f"{_keeps(node, waiting)} until enough replicas have the data{_expiry(waiting)}"
             yield "note", text, f"keep the disk of {node} meanwhile: moot shards retired list"
-
-
-def _format_arguments(row: Row) -> str:
-    return f"{row['shard']} --node {row['node_id']}"
 
 
 def _keeps(node: str, rows: Sequence[Row]) -> str:

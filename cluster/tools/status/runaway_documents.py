@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.foundation.humanize import counted, duration
+from cluster.foundation.suggestions import moot
 from cluster.tools.status.bottlenecks import SHOWN_MAX, Bottlenecks, Rows
 
 NAMED_MAX: Final = 3
@@ -22,7 +23,7 @@ def message_loops(rows: Rows) -> Bottlenecks:
             f"a chain of {max(each['hops'] for each in found):,} has not ended"
         )
         document = found[0]["document"] or f"{space}/KEY"
-        yield text, f"find the handler that sends them: moot doc log {document}; unless the chain is intended, deploy a fix"
+        yield text, f"find the handler that sends them: {moot('doc log', document)}; unless the chain is intended, deploy a fix"
 
 
 def backoffs(rows: Rows) -> Bottlenecks:
@@ -36,7 +37,7 @@ def backoffs(rows: Rows) -> Bottlenecks:
             f"{duration(max(each['delay_ms'] for each in found))}: "
             f"the step budget was exhausted {counted(worst['failures'], 'time')}{where}"
         )
-        yield text, f"find the line of code: moot space errors {space}; then deploy a fix, which ends the delay"
+        yield text, f"find the line of code: {moot('space errors', space)}; then deploy a fix, which ends the delay"
 
 
 def stalled_asks(rows: Rows) -> Bottlenecks:

@@ -20,6 +20,7 @@ from typing import Final
 
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.config import PROCESSES_MAX, NodeConfig, address_text, is_wildcard
+from cluster.foundation.suggestions import moot
 from cluster.node.membership.data_directory import PROCESS_PREFIX
 
 PORT_STEP: Final = 10
@@ -77,7 +78,7 @@ def _count(machine: NodeConfig, cores: float, present: Collection[int]) -> int:
         last = max(present)
         raise ConfigurationInvalid(
             f"{machine.data_dir} holds the data of {len(present)} processes, so start at least that many; to remove one, run "
-            f"`moot node decommission {name_of(machine, last)}`, and then delete {_directory(machine, last)}",
+            f"`{moot('node decommission', name_of(machine, last))}`, and then delete {_directory(machine, last)}",
             field="processes",
         )
     return int(machine.processes)

@@ -6,11 +6,11 @@ Invariant: after an import, each exported setting either has its exported value 
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 
 from cluster.errors import RejectedError
+from cluster.foundation.suggestions import moot
 from cluster.tools.transfer.calls import Admin, Report, insist
 
 
@@ -33,7 +33,7 @@ async def apply_settings(admin: Admin, space: str, wanted: Mapping[str, str], re
                 continue
             except RejectedError as error:
                 cause = error.message
-        command = shlex.join(["moot", "space", "settings", space, "--set", f"{name}={_as_typed(value)}"])
+        command = moot("space settings", space, set=f"{name}={_as_typed(value)}")
         report.on_note(f"the setting {name} is not imported: {cause}. To set it, run: {command}")
 
 

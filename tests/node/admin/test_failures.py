@@ -15,7 +15,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.failed_commands import NO_FAILURES, Dropped, FailedCommand
 from cluster.shard.persistence import failing_documents
 from cluster.shard.storage.keys import checkpoint_name
-from cluster.tools.dashboard.poller import parts_of
+from cluster.tools.dashboard.server import parts_of
 from cluster.tools.status.halts import failure_warnings
 from tests.node.admin.simulated_service import Admin
 

@@ -35,8 +35,8 @@ def test_each_action_is_a_command_that_can_be_typed(
 ) -> None:
     monkeypatch.setattr(drain, "ASK_TIMEOUT_S", 0.1)
     told = Actions(["--address", "127.0.0.1:9"]).line(action, {**DOCUMENT, **fields})
-    assert told == f"moot {line} --address 127.0.0.1:9"
-    tried = called(*shlex.split(told)[1:], "--json", cwd=tmp_path)
+    assert told == f"moot {line}"
+    tried = called(*shlex.split(told)[1:], "--json", cwd=tmp_path, MOOT_ADDRESS="127.0.0.1:9")
     assert tried.json["error"]["reason"] == "UNAVAILABLE", "its words are those that the command takes, and no node answers"
 
 

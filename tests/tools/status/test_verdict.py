@@ -72,7 +72,7 @@ def test_a_node_without_its_data_directory_serves_but_is_no_copy():
     assert (status["state"], status["copies"], status["failures_tolerated"]) == ("degraded", 2, 0)
     assert not status["shards_unavailable"]
     assert advice(status).endswith("(moot node invite), then: moot node decommission n3")
-    assert advice(status_of(["deleted"] * 3)).endswith("moot space export")
+    assert advice(status_of(["deleted"] * 3)).endswith("moot space export SPACE FILE")
 
 
 def test_a_replay_that_waits_for_code_is_one_finding():

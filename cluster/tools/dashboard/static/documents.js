@@ -68,9 +68,9 @@ export const addressOf = (name) => `#/documents/${name.split("/").map(encodeURIC
 async function listSpaces(wanted) {
   const place = byId("finder-space");
   try {
-    const { spaces } = await ask("spaces", { errors: 0 });
+    const { spaces, deploy } = await ask("spaces", { errors: 0 });
     put(place, spaces.map((each) => each.space), () => spaces.map((each) => make("option", { value: each.space }, each.space)));
-    if (spaces.length === 0) byId("found-note").textContent = "No space is deployed yet: moot space deploy NAME FILE";
+    if (spaces.length === 0) byId("found-note").textContent = `No space is deployed yet: ${deploy}`;
   } catch (error) {
     // the owner of a space may not list all of them, but knows the name
     if (error.reason === "PERMISSION_DENIED") place.replaceWith(make("input", { id: place.id, value: wanted || place.value, autocomplete: "off", spellcheck: false }));

@@ -58,7 +58,7 @@ export function copied(command) {
   return make("span", { className: "command" }, make("code", {}, command), button);
 }
 
-// A next step in parts: see `parts_of` in readings.py.
+// A next step in parts: see `parts_of` in server.py.
 export const step = (parts) => make("p", { className: "next" }, parts.map((part) => (part.command ? copied(part.command) : part.text)));
 
 export const complaint = (error) =>

@@ -5,16 +5,16 @@ import { ask, byId, complaint, make, moment, plural, put, state } from "/parts.j
 
 export async function showSpaces() {
   const place = byId("spaces-list");
-  let spaces;
+  let spaces, deploy;
   try {
-    ({ spaces } = await ask("spaces", { errors: 1 }));
+    ({ spaces, deploy } = await ask("spaces", { errors: 1 }));
   } catch (error) {
     put(place, error, () => complaint(error));
     return;
   }
   const failing = (space) => space.errors?.length ?? 0;
   spaces.sort((one, other) => Number(failing(other) > 0) - Number(failing(one) > 0)); // those with errors first
-  put(place, spaces, () => (spaces.length ? spaces.map(showSpace) : make("p", { className: "quiet" }, "No space is deployed yet: moot space deploy NAME FILE")));
+  put(place, spaces, () => (spaces.length ? spaces.map(showSpace) : make("p", { className: "quiet" }, `No space is deployed yet: ${deploy}`)));
 }
 
 function showSpace(space) {
