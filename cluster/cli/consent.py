@@ -24,6 +24,9 @@ FLAGS: Final = {
     EffectKind.DATA: "--yes",
     EffectKind.ACCESS: "--force",
     EffectKind.BREAKAGE: "--force",
+    EffectKind.DELETED: "--recreate",
+    EffectKind.ERASED: "--recreate-erased",
+    EffectKind.OVERDUE: "--with-alarms",
 }
 """The flag that accepts all effects of each kind."""
 PLAN_TIMEOUT_MS: Final = 300_000
@@ -40,7 +43,7 @@ class Consent:
 
     question: the prompt.
     digest: the value of --consent.
-    drop_fields, force, yes: the flags in `FLAGS`.
+    drop_fields, force, yes, recreate, recreate_erased, with_alarms: the flags in `FLAGS`.
     keep_fields: whether to refuse a loss of fields without asking.
     phrase: what the user must type in place of `y`.
     """
@@ -50,12 +53,16 @@ class Consent:
     drop_fields: bool = False
     force: bool = False
     yes: bool = False
+    recreate: bool = False
+    recreate_erased: bool = False
+    with_alarms: bool = False
     keep_fields: bool = False
     phrase: str = ""
 
     def missing_flags(self, effects: Iterable[Effect]) -> list[str]:
         """Return the flags that these effects need and the user has not passed."""
         given = {"--drop-fields": self.drop_fields, "--force": self.force, "--yes": self.yes}
+        given |= {"--recreate": self.recreate, "--recreate-erased": self.recreate_erased, "--with-alarms": self.with_alarms}
         return sorted({FLAGS[each.kind] for each in effects if not given[FLAGS[each.kind]]})
 
 

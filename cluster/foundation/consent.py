@@ -31,6 +31,12 @@ class EffectKind(enum.StrEnum):
     """More principals can see or do something."""
     BREAKAGE = "breakage"
     """Other spaces or clients lose something that they use, or get wrong results."""
+    DELETED = "deleted"
+    """A deleted document comes back."""
+    ERASED = "erased"
+    """Data comes back that was erased, or may have been."""
+    OVERDUE = "overdue"
+    """Overdue alarms fire, although they may have fired elsewhere."""
 
 
 class Effect(NamedTuple):

@@ -5322,6 +5322,7 @@ class ExportDocumentsRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
     WITH_RETIRED_FIELD_NUMBER: _builtins.int
+    REMAINS_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     page_token: _builtins.str
@@ -5332,6 +5333,10 @@ class ExportDocumentsRequest(_message.Message):
     """If set, only this document is returned, if it exists."""
     with_retired: _builtins.bool
     """Whether to include the retired keys that were not erased. Such an entry has only `key`, and MessagePack's nil as `state`."""
+    remains: _builtins.bool
+    """Whether to return instead the keys that have a history but no document. Such an entry has `key`, `position`, and one of
+    `deleted`, `erased` and `refused` as its `problem`.
+    """
     def __init__(
         self,
         *,
@@ -5340,10 +5345,11 @@ class ExportDocumentsRequest(_message.Message):
         limit: _builtins.int = ...,
         key: _builtins.str = ...,
         with_retired: _builtins.bool = ...,
+        remains: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space", "with_retired", b"with_retired"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "remains", b"remains", "space", b"space", "with_retired", b"with_retired"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5553,8 +5559,11 @@ class ImportDocumentsRequest(_message.Message):
 
     SPACE_FIELD_NUMBER: _builtins.int
     DOCUMENTS_FIELD_NUMBER: _builtins.int
+    SOURCE_SPACE_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
+    source_space: _builtins.str
+    """The space from which the states were exported. If the caller owns such a space here, its erasures need consent too."""
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportedDocument]:
         """At most 512 documents. With none, the call only checks that the caller can import."""
@@ -5564,10 +5573,11 @@ class ImportDocumentsRequest(_message.Message):
         *,
         space: _builtins.str = ...,
         documents: _abc.Iterable[Global___ImportedDocument] | None = ...,
+        source_space: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "source_space", b"source_space", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5606,6 +5616,7 @@ class ImportedDocument(_message.Message):
     FROZEN_FIELD_NUMBER: _builtins.int
     UPLOADS_FIELD_NUMBER: _builtins.int
     ARGUMENTS_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     """The document's key."""
     state: _builtins.bytes
@@ -5620,6 +5631,8 @@ class ImportedDocument(_message.Message):
     """Whether the document is frozen until an operator repairs it."""
     arguments: _builtins.bytes
     """The constructor's arguments, as a JSON object."""
+    consent: _builtins.str
+    """The digest of the `ImportResult.plan` that the caller accepts."""
     @_builtins.property
     def uploads(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The upload ID of each large file that the state references, by hash."""
@@ -5634,10 +5647,11 @@ class ImportedDocument(_message.Message):
         frozen: _builtins.bool = ...,
         uploads: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         arguments: _builtins.bytes = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "code_hash", b"code_hash", "frozen", b"frozen", "index", b"index", "key", b"key", "state", b"state", "uploads", b"uploads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "code_hash", b"code_hash", "consent", b"consent", "frozen", b"frozen", "index", b"index", "key", b"key", "state", b"state", "uploads", b"uploads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5681,14 +5695,19 @@ class ImportResult(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     RETRYABLE_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
     existed: _builtins.bool
-    """Whether the document already exists. For a `state`, it must have that state or have been imported from it."""
+    """Whether the document already exists. It must have the `state`, or have been created from that state or these `arguments`."""
     reason: _builtins.str
     """The reason of the error, if the import failed."""
     message: _builtins.str
     """The message of that error."""
     retryable: _builtins.bool
     """Whether the document should be sent again."""
+    @_builtins.property
+    def plan(self) -> Global___OperationPlan:
+        """The plan, if the reason is CONSENT_REQUIRED: the document was deleted or erased, or has overdue alarms."""
+
     def __init__(
         self,
         *,
@@ -5696,10 +5715,11 @@ class ImportResult(_message.Message):
         reason: _builtins.str = ...,
         message: _builtins.str = ...,
         retryable: _builtins.bool = ...,
+        plan: Global___OperationPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["existed", b"existed", "message", b"message", "reason", b"reason", "retryable", b"retryable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["existed", b"existed", "message", b"message", "plan", b"plan", "reason", b"reason", "retryable", b"retryable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5775,6 +5795,7 @@ class ForkDocumentRequest(_message.Message):
     CODE_HASH_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     WITHOUT_ALARMS_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     source: _builtins.str
     """The source document as `space/key`, which is recorded in the history."""
     seen_by: _builtins.str
@@ -5786,7 +5807,9 @@ class ForkDocumentRequest(_message.Message):
     state: _builtins.bytes
     """The state, as produced by a replay of the source's history."""
     without_alarms: _builtins.bool
-    """Confirms that the state's alarms end no role that an identify handler granted."""
+    """Confirms that the state's alarms, asks and flows may be omitted, although they may end someone's access."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts, from the error CONSENT_REQUIRED."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document to create."""
@@ -5807,10 +5830,11 @@ class ForkDocumentRequest(_message.Message):
         code_hash: _builtins.bytes = ...,
         state: _builtins.bytes = ...,
         without_alarms: _builtins.bool = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "document", b"document", "position", b"position", "seen_by", b"seen_by", "source", b"source", "state", b"state", "without_alarms", b"without_alarms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "consent", b"consent", "document", b"document", "position", b"position", "seen_by", b"seen_by", "source", b"source", "state", b"state", "without_alarms", b"without_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5861,8 +5885,11 @@ class RestoreDocumentRequest(_message.Message):
     KEPT_FIELDS_FIELD_NUMBER: _builtins.int
     WITH_ALARMS_FIELD_NUMBER: _builtins.int
     WITHOUT_ALARMS_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
+    TAKEN_AT_FIELD_NUMBER: _builtins.int
+    OMITTED_WORK_FIELD_NUMBER: _builtins.int
     state: _builtins.bytes
-    """The state, as in `ExportedDocument`. Its pending work is ignored, but see `with_alarms`."""
+    """The state, as in `ExportedDocument`. Its pending work is not restored, but see `with_alarms`."""
     code_hash: _builtins.bytes
     """The hash of the bundle that the state belongs to."""
     idempotency_key: _builtins.bytes
@@ -5872,7 +5899,7 @@ class RestoreDocumentRequest(_message.Message):
     create: _builtins.bool
     """Whether to create the document. Otherwise it must exist."""
     source: _builtins.str
-    """With `create`: as in `ForkDocumentRequest`."""
+    """As in `ForkDocumentRequest`. Only `create` requires it."""
     seen_by: _builtins.str
     """With `create`: as in `ForkDocumentRequest`."""
     reason: _builtins.str
@@ -5880,11 +5907,11 @@ class RestoreDocumentRequest(_message.Message):
     thaw: _builtins.bool
     """Without `create`: as in `RepairDocumentRequest`."""
     with_alarms: _builtins.bool
-    """Whether the state's alarms replace those of the document, except for the alarms of flows. With an identify handler,
-    none may be overdue.
-    """
+    """Whether the state's alarms replace those of the document, except for the alarms of flows. None may be overdue."""
     without_alarms: _builtins.bool
     """As in `ForkDocumentRequest`."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts, from a dry run or from the error CONSENT_REQUIRED."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document to write."""
@@ -5900,6 +5927,14 @@ class RestoreDocumentRequest(_message.Message):
     @_builtins.property
     def kept_fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Without `create`: the fields that keep their current values."""
+
+    @_builtins.property
+    def taken_at(self) -> _documents_pb2.Position:
+        """The position of `source` at which the state was taken, before the caller ran its overdue alarms. Default: `position`."""
+
+    @_builtins.property
+    def omitted_work(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Descriptions of the pending work that the caller has removed from the state. The plan lists them."""
 
     def __init__(
         self,
@@ -5919,10 +5954,13 @@ class RestoreDocumentRequest(_message.Message):
         kept_fields: _abc.Iterable[_builtins.str] | None = ...,
         with_alarms: _builtins.bool = ...,
         without_alarms: _builtins.bool = ...,
+        consent: _builtins.str = ...,
+        taken_at: _documents_pb2.Position | None = ...,
+        omitted_work: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "expected", b"expected", "position", b"position"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "expected", b"expected", "position", b"position", "taken_at", b"taken_at"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw", "with_alarms", b"with_alarms", "without_alarms", b"without_alarms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "consent", b"consent", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "omitted_work", b"omitted_work", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "taken_at", b"taken_at", "thaw", b"thaw", "with_alarms", b"with_alarms", "without_alarms", b"without_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5936,21 +5974,27 @@ class RestoreDocumentResponse(_message.Message):
 
     POSITION_FIELD_NUMBER: _builtins.int
     WITH_ALARMS_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
     with_alarms: _builtins.bool
     """The request's `with_alarms`."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the command. Unset after a dry run."""
 
+    @_builtins.property
+    def plan(self) -> Global___OperationPlan:
+        """After a dry run, the plan of the real run."""
+
     def __init__(
         self,
         *,
         position: _documents_pb2.Position | None = ...,
         with_alarms: _builtins.bool = ...,
+        plan: Global___OperationPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "with_alarms", b"with_alarms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan", "position", b"position", "with_alarms", b"with_alarms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
