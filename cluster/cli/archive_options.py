@@ -16,6 +16,7 @@ import typer
 from cluster.cli.output import err
 from cluster.errors import Unavailable
 from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.suggestions import moot
 from cluster.node.archive.encryption import ArchiveKeys
 from cluster.node.archive.object_store import Created, ObjectStore
 from cluster.node.restore.catalog.catalog import Archive
@@ -75,7 +76,7 @@ class ArchiveLocation:
             message = f"there is no archive of {cluster}" if cluster else "several clusters have an archive there"
             raise WrongUsage(
                 f"{message}; the archives belong to {', '.join(found)}",
-                next_step=f"moot backup list {self._store} shows how recent each is; then pass --cluster ID",
+                next_step=f"`{moot('backup list', self._store)}` shows how recent each is; then pass --cluster ID",
             )
         return found[0]
 

@@ -17,6 +17,7 @@ from cluster.client.credentials import certificate_of, claims_of
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import moment
+from cluster.foundation.suggestions import command_line, moot
 
 ContextName = Annotated[str, typer.Argument(help="Context name: letters, digits, - and _.", metavar="NAME")]
 
@@ -72,7 +73,7 @@ def add(
 
     saved.save(name, context)
     if_json(_row(name, context, saved.used))
-    say(f"saved. Use it: moot --context {name} status, or always: moot context use {name}")
+    say(f"saved. Use it: {command_line(['--context', name, 'status'])}, or always: {moot('context use', name)}")
     if file is not None:
         say(f"delete {file}: it is no longer needed, and anyone who has it can act as you", "dim")
 

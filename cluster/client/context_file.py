@@ -122,7 +122,7 @@ class Context:
             )
         if values.get("token_command") and not commands:
             raise ContextInvalid(
-                f"{source} contains a command to run; review it, then add it explicitly: moot context add --token-command",
+                f"{source} contains a command to run; review it, then add it with `moot context add --token-command`",
                 field="token_command",
                 source=source,
             )

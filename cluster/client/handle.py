@@ -33,6 +33,7 @@ from cluster.documents.state.values.blob import Blob, BlobReference
 from cluster.documents.state.values.scalars import JSON_INT_MAX
 from cluster.errors import Applied, ClusterError, InvalidPayload, UnknownChannel
 from cluster.foundation.session.operations import Consistency, PassedEvent
+from cluster.foundation.suggestions import moot
 from cluster.ids import Position
 
 ViewT = TypeVar("ViewT")
@@ -46,7 +47,7 @@ class ClientOutdated(ClusterError):
     """
 
     def __init__(self, space: str, misfit: str, applied: Applied = Applied.NO) -> None:
-        command = f"moot space schema {space or 'SPACE'} --format python"
+        command = moot("space schema", space or "SPACE", format="python")
         super().__init__(f"this generated client does not match the document: {misfit}; regenerate it: {command}", space=space)
         self.applied = applied
 

@@ -136,7 +136,7 @@ def sim(
     )
     suite = _in_regions(suite, regions, bandwidth)
     if test and regions:
-        raise WrongUsage("--regions cannot be combined with a test file", next_step="omit it, or use moot chaos live")
+        raise WrongUsage("--regions cannot be combined with a test file", next_step="omit it, or use `moot chaos live`")
     if test and suite.option:
         option = suite.option.split()[0]
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")

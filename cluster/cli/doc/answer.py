@@ -13,6 +13,7 @@ from cluster.cli.doc.commands import Address
 from cluster.cli.output import changing, if_json, say
 from cluster.client import Ask, Client
 from cluster.foundation.command_errors import Refused, WrongUsage
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId
 
 TAKEN: Final = 1_000
@@ -55,7 +56,7 @@ async def _answer_ask(client: Client, target: DocumentId, value: Any) -> Ask:
     except TimeoutError:
         raise Refused(
             f"{target} has no pending ask for you",
-            next_step=f"moot doc flows {target} shows whom it asks; to act as that user: --as NAME@AUTHORITY",
+            next_step=f"`{moot('doc flows', target)}` shows whom it asks; to act as that user: --as NAME@AUTHORITY",
             reason="NOT_ASKED",
         ) from None
 

@@ -30,6 +30,7 @@ from cluster.client import Answer, Change, Client, Consistency
 from cluster.errors import DocumentExists, UnknownDocument
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of, text_of
 from cluster.ids import DocumentId, Position
 
@@ -361,7 +362,7 @@ def removing(target: DocumentId) -> Iterator[None]:
         yield
     except UnknownDocument as error:
         failure = failure_of(error)
-        failure.next_step = f"check the key: moot doc list {target.space}"
+        failure.next_step = f"check the key: {moot('doc list', target.space)}"
         raise failure from None
 
 

@@ -13,6 +13,7 @@ from cluster.client import Client
 from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, RejectedError, UnknownFailure
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import Row
 from cluster.tools.transfer.restoring import AT_ONCE
 
@@ -170,4 +171,4 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
             outcome = "already resolved" if result == "gone" else result
             say(f"{counted(count, 'failed command')} {outcome}")
     if remaining:
-        say("fix the cause, then use --repeat, or --dismiss", "dim", hint=f"moot space errors {space}")
+        say("fix the cause, then use --repeat, or --dismiss", "dim", hint=moot("space errors", space))

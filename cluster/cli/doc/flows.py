@@ -13,6 +13,7 @@ from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import command, if_json, out, say, table
 from cluster.documents.handlers.flows.status import FlowStatus, flows_in
 from cluster.foundation.command_errors import Exit
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.tools.admin.history import current_record, holder_of
 from cluster.tools.rpc.calls import NodeRoute
@@ -41,7 +42,7 @@ def flows(
     if stop:
         position = _stop_flow(cluster, target, stop, reason, who)
         if_json({"document": str(target), "stopped": stop, "position": position_json(position)})
-        say(f"{stop} ended at {position}", hint=f"moot doc log {target} --from {position.index}")
+        say(f"{stop} ended at {position}", hint=moot("doc log", target, from_=position.index))
         return Exit.DONE
 
     waiting_flows = run(_flows_of(cluster.routes, target))

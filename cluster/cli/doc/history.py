@@ -34,6 +34,7 @@ from cluster.errors import ClusterError, InvalidName
 from cluster.foundation.command_errors import Exit, Unreachable, WrongUsage
 from cluster.foundation.humanize import counted, moment
 from cluster.foundation.private_directories import private
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.replay.file import position_of, read_export
 from cluster.replay.gaps import replayable
@@ -198,7 +199,7 @@ def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
     write_export(exported, path)
     count = len(exported["commands"])
     if_json({"document": str(target), "file": str(path), "commands": count, "whole": exported["whole"]})
-    say(f"{counted(count, 'command')} of {target} written to {path}", hint=f"moot doc replay {path}")
+    say(f"{counted(count, 'command')} of {target} written to {path}", hint=moot("doc replay", path))
 
 
 def write_export(exported: dict[str, Any], path: Path) -> None:

@@ -21,6 +21,7 @@ from cluster.client import Client
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.timeline import repaired
@@ -126,7 +127,7 @@ def _say_restored(target: DocumentId, result: Result, *, thaw: bool, dry_run: bo
 
 def _say_repaired(target: DocumentId, position: Position, operations: Patch, **details: object) -> None:
     if_json({"document": str(target), "position": position_json(position), "operations": len(operations), **details})
-    say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
+    say(f"{target} repaired at {position}", hint=moot("doc log", target, from_=position.index))
 
 
 def _operations(argument: str) -> Patch:

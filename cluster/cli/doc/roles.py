@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated, Any, Final
@@ -12,11 +11,13 @@ import typer
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import reading
 from cluster.cli.output import if_json, one_line, out, say, shorten, table
+from cluster.cli.selection import with_selection
 from cluster.documents.runtime import Code
 from cluster.documents.verdicts import ABSTAINED, Verdict
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import moment
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Principal
 from cluster.replay.roles import AssumedRoles
 from cluster.replay.timeline import Step, beginning, denials, role_names
@@ -150,5 +151,5 @@ def _verdict_row(source: str, verdict: Verdict | None, own_space: str) -> dict[s
     prefix, _, key = source.partition("/")
     space, _, policy = prefix.partition(".")
     document = f"{space or own_space}/{key}"
-    look = f"moot doc log {shlex.quote(document)} --last 20"
+    look = with_selection(moot("doc log", document, last=20))
     return {"document": document, "policy": policy, "verdict": verdict, "next_step": look}

@@ -17,7 +17,8 @@ from cluster.cli.cluster_calls import open_client, run
 from cluster.cli.local.dashboard import LocalDashboard
 from cluster.cli.local.project_workers import has_workers, project_workers
 from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervise_nodes
-from cluster.cli.output import command, if_json, note, out, print_line, say, table, wants_json
+from cluster.cli.output import command, if_json, note, out, print_line, say, suggest, table, wants_json
+from cluster.cli.selection import with_selection
 from cluster.cli.status.report import overview
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
@@ -27,6 +28,7 @@ from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.config import SHARDS_MAX
 from cluster.foundation.humanize import counted
 from cluster.foundation.python_support import require_supported_python
+from cluster.foundation.suggestions import moot, quoted
 from cluster.ids import Principal
 from cluster.tools.local.connections import access_to_local, principal_of
 from cluster.tools.local.examples import deploy_examples
@@ -261,16 +263,17 @@ def _print_nodes(local: LocalCluster, deployed: list[str], page: str) -> None:
         grid.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
     out.print(grid)
 
-    elsewhere = f"export MOOT_CLUSTER={_short(local.folder)} lets commands find it"
+    elsewhere = f"export MOOT_CLUSTER={quoted(str(_short(local.folder)))} lets commands find it"
     say(f"\ndata     {_short(local.folder)}", hint=elsewhere if local.folder != DEFAULT_FOLDER.absolute() else "")
     if deployed:
         say(f"spaces   {', '.join(deployed)} deployed")
     say(f'apps     connect(context="{_short(local.context_path)}")')
-    say(f"look     {page or 'moot dashboard'}")
+    suggest(f"look     {page or 'moot dashboard'}")
 
     if is_project(Path()):
-        say("project  moot deploy", hint="builds and deploys this directory")
-    say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill n1; moot status", "dim")
+        say(with_selection("project  moot deploy"), hint="builds and deploys this directory")
+    suggest("try      moot doc create text/notes; moot doc watch text/notes", "dim")
+    suggest("         moot kill n1; moot status", "dim")
     url = next((_pages(local, node) for node in local.nodes if node.url and not local.secure), "")
     say(f"         {url}/visitors/lobby/?as=ann@acme\n" if url else "", "dim")
 
@@ -347,7 +350,7 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _report(local, node, "killed", local.kill(node), f"moot restart {node.node_id} brings it back")
+    return _report(local, node, "killed", local.kill(node), f"`{moot('restart', node.node_id)}` brings it back")
 
 
 @command
@@ -362,7 +365,7 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _report(local, node, "paused", local.pause(node), f"moot restart {node.node_id} resumes it")
+    return _report(local, node, "paused", local.pause(node), f"`{moot('restart', node.node_id)}` resumes it")
 
 
 def _report(local: LocalCluster, node: LocalNode, action: str, done: bool, hint: str) -> Exit:

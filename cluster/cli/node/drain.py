@@ -10,10 +10,11 @@ import typer
 
 from cluster.cli.cluster_calls import CHANGE_TIMEOUT_S, Cluster, run
 from cluster.cli.node.target import NodeTarget, WholeHost
-from cluster.cli.output import changing, if_json, out, print_json, say, table, wants_json
+from cluster.cli.output import changing, if_json, out, print_json, say, suggest, table, wants_json
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.foundation.command_errors import Exit, Refused, Unreachable
 from cluster.foundation.humanize import counted, listed, numbers
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD
 from cluster.tools.rpc.calls import NodeRoute, ask_all, ask_one
 from cluster.tools.rpc.gateways import first_answers, gateways
@@ -96,7 +97,7 @@ def report_refusal(subject: NodeTarget, row: dict[str, Any], action: str) -> Exi
     _show_blockers(row)
     raise Refused(
         f"{subject} cannot {action}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
-        next_step="add a node (moot node start --join), start what is down, or undo the drain of another node",
+        next_step="add a node (moot node invite), start what is down, or undo the drain of another node",
         reason="BLOCKED",
     )
 
@@ -120,8 +121,8 @@ def _retired_text(subject: NodeTarget, copies: list[dict[str, Any]]) -> str:
     text = f"{subject} still has retired copies of {numbers(sorted({each['shard'] for each in copies}))}"
     uncovered = next((each for each in copies if each["uncovered"]), None)
     if uncovered is None:
-        return f"{text}, until enough replicas have their data; if this lasts, repair what moot status reports"
-    remedy = f"moot shards retired give-up {uncovered['shard']} --node {uncovered['node_id']}"
+        return f"{text}, until enough replicas have their data; if this lasts, repair what `moot status` reports"
+    remedy = moot("shards retired give-up", uncovered["shard"], node=uncovered["node_id"])
     return f"{text}, with data that no replica has; wait for their expiry (moot shards retired list), or run: {remedy}"
 
 
@@ -142,7 +143,7 @@ async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, 
         else:
             text = _retired_text(subject, await _retired_copies(addresses, row)) or f"nothing is left on {subject}"
         if text != last_text:
-            say(text)
+            suggest(text)
             last_text = text
         if time.monotonic() >= deadline:
             return {**row, "done": False}
@@ -178,7 +179,7 @@ def drain(
     if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
             f"cannot undo the drain of {subject}: a decommission is in progress",
-            next_step=f"to keep it: moot node decommission {subject.argument} --cancel",
+            next_step=f"to keep it: {moot('node decommission', subject.name, host=subject.is_host, cancel=True)}",
             reason="DECOMMISSIONING",
         )
 
@@ -193,7 +194,7 @@ def drain(
     if undo:
         say(f"{subject} is active: it may lead and get replicas")
     elif row["standing"] in ("decommissioning", "removed") and not host:
-        say(_summary(subject, row, dry_run=False, cancel=False))
+        suggest(_summary(subject, row, dry_run=False, cancel=False))
     elif row["done"]:
         replicas = counted(len(row["shards_held"]), "replica")
         say(f"{subject} is drained: it leads no shard and keeps {replicas}; --undo reverts this")
@@ -243,7 +244,7 @@ def decommission(
         cluster.forget(row["nodes"] if host else [node])
     row["retired_copies"] = run(_retired_copies(others, row))
     if_json({**row, "done": done})
-    say(_summary(subject, row, dry_run=dry_run, cancel=cancel))
+    suggest(_summary(subject, row, dry_run=dry_run, cancel=cancel))
     return Exit.DONE if done else Exit.NO
 
 
@@ -259,5 +260,5 @@ def _summary(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool, cancel:
         if not replica_count and (retired := _retired_text(subject, row.get("retired_copies", []))):
             return retired
         left = counted(replica_count, "shard is", "shards are")
-        return f"{subject} is leaving: {left} left on it; moot shards why shows what they are waiting for"
+        return f"{subject} is leaving: {left} left on it; `moot shards why` shows what they are waiting for"
     return f"{subject} is {row['standing']} and holds {counted(replica_count, 'replica')}"

@@ -10,6 +10,7 @@ from cluster.cli.cluster_calls import Cluster
 from cluster.cli.durations import length_ms
 from cluster.cli.output import command, if_json, note, say
 from cluster.foundation.humanize import moment
+from cluster.foundation.suggestions import moot
 
 
 @command
@@ -29,9 +30,9 @@ def invite(
     Example: moot node invite --ttl 1h
     """
     answer = cluster.ask("CreateInvitation", duration_ms=length_ms(ttl))
-    joins = " ".join(f"--join {each}" for each in answer.peer_addresses)
+    start = moot("node start", node_id="NAME", data_dir="DIR", host="ADDRESS", join=list(answer.peer_addresses), invitation="-")
     # Pass the invitation on stdin, because command-line arguments are visible to all users of a machine.
-    line = f"echo {answer.invitation} | moot node start --node-id NAME --data-dir DIR --host ADDRESS {joins} --invitation -"
+    line = f"echo {answer.invitation} | {start}"
     if_json(
         {
             "invitation": answer.invitation,

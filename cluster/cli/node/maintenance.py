@@ -14,9 +14,11 @@ from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.durations import length_ms
 from cluster.cli.node.drain import NodeName, ask_until_answered, report_refusal, until_left
 from cluster.cli.node.target import NodeTarget, WholeHost
-from cluster.cli.output import changing, if_json, say, wants_json
+from cluster.cli.output import changing, if_json, out, wants_json
+from cluster.cli.selection import with_selection
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import duration
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.rows import row_of
 from cluster.tools.status.status import overview_data
@@ -94,7 +96,7 @@ def maintenance(
 
     if_json(row)
     if row["done"]:
-        say(_summary(subject, row, dry_run=dry_run))
+        out.lines(with_selection(_summary(subject, row, dry_run=dry_run)))
     return Exit.DONE if row["done"] else Exit.NO
 
 
@@ -106,7 +108,7 @@ def _do(work: list[str], subject: NodeTarget, addresses: list[NodeRoute], until_
         raise CommandFailed(
             f"the command ended with exit code {code}",
             state=f"{subject} is still under maintenance",
-            next_step=f"check moot status, then run: moot node maintenance {subject.argument} --end",
+            next_step=f"check moot status, then run: {_end_command(subject)}",
             reason="COMMAND_FAILED",
         )
     missing = run(_missing(addresses, subject, before, until_ms))
@@ -138,11 +140,15 @@ async def _missing(addresses: list[NodeRoute], subject: NodeTarget, before: dict
         await asyncio.sleep(LOOK_EVERY_S)
 
 
+def _end_command(subject: NodeTarget) -> str:
+    return moot("node maintenance", subject.name, host=subject.is_host, end=True)
+
+
 def _summary(subject: NodeTarget, row: dict[str, Any], *, dry_run: bool) -> str:
     if dry_run:
         return f"no blockers: every shard stays available without {subject}"
     if row["maintenance"] is None or not subject.fields.items() <= row["maintenance"].items():
         return f"{subject} may lead again" if row["changed"] else f"{subject} was not under maintenance"
     left_ms = max(0, row["maintenance"]["until_ms"] - time.time() * 1000)
-    back = f"when it is back: moot node maintenance {subject.argument} --end"
+    back = f"when it is back: {_end_command(subject)}"
     return f"{subject} leads nothing and may be stopped, for {duration(left_ms)}\n{back}"

@@ -21,11 +21,6 @@ class NodeTarget:
         return f"host {self.name}" if self.is_host else self.name
 
     @property
-    def argument(self) -> str:
-        """The words that select it on the command line."""
-        return f"--host {self.name}" if self.is_host else self.name
-
-    @property
     def fields(self) -> dict[str, Any]:
         """The fields that identify it in an admin request or response."""
         return {"host" if self.is_host else "node_id": self.name}

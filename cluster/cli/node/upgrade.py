@@ -8,7 +8,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.finishing import FINISHED, finish
-from cluster.cli.output import changing, if_json, say
+from cluster.cli.output import changing, if_json, say, suggest
 
 
 @changing("moot nodes")
@@ -31,6 +31,6 @@ def finish_upgrade(
     """
     if_json({"changed": finish(cluster, only_nodes=only_nodes)})
     if only_nodes:
-        say("nodes of older releases are refused; deploy the spaces that need it, and then run: moot node finish-upgrade")
+        suggest("nodes of older releases are refused; deploy the spaces that need it, and then run: moot node finish-upgrade")
     else:
         say(FINISHED)

@@ -82,7 +82,9 @@ def _manifest(folder: Path) -> Path:
     if found.is_file() and found.suffix.lower() not in (".json", ".py"):
         raise WrongUsage(f"{found} is not a manifest", next_step=f"pass {MANIFEST} or the project directory")
     if found.suffix.lower() != ".json":
-        raise WrongUsage(f"{found} is a Python document and does not need to be built", next_step="moot dev --check checks it")
+        raise WrongUsage(
+            f"{found} is a Python document and does not need to be built", next_step="`moot dev --check` checks it"
+        )
     return found
 
 

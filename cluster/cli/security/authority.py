@@ -11,11 +11,12 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.output import Reason, changing, err, if_json, say, styled
+from cluster.cli.output import Reason, changing, err, if_json, say, styled, suggest
 from cluster.cli.space.commands import checked_space
 from cluster.client.credentials import certificate_of
 from cluster.errors import InvalidRequest
 from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of, utf8_of
 
 EVERY_CLIENT: Final = "account"
@@ -156,7 +157,7 @@ def add(
             if not signers
             else "--cluster, --issuer and --anonymous are mutually exclusive",
             state="nothing was sent",
-            next_step=f"for cluster-signed tokens: moot authority add {name} --cluster; for a provider: --issuer URL"
+            next_step=f"for cluster-signed tokens: {moot('authority add', name, cluster=True)}; for a provider: --issuer URL"
             " --audience AUDIENCE; for no tokens: --anonymous --spaces SPACES",
         )
 
@@ -166,7 +167,7 @@ def add(
             "--issuer and --audience must be used together, and --keys, --ca, --spaces, --client-id, --pages-reach and"
             " --moved-from require them",
             state="nothing was sent",
-            next_step=f"moot authority add {name} --issuer URL --audience AUDIENCE",
+            next_step=moot("authority add", name, issuer="URL", audience="AUDIENCE"),
         )
     if bool(groups) != bool(groups_claim) or (not issuer and (email_if or groups)):
         raise WrongUsage("--groups and --groups-claim require each other, and claims need --issuer", state="nothing was sent")
@@ -204,9 +205,11 @@ def add(
     elif anonymous and named:
         say(f"callers without a token now act as anyone@{name} in pages of {', '.join(named)}")
     elif anonymous:
-        say(f"all pages need a token\nnext: moot authority add {name} --anonymous --spaces SPACES opens those of some spaces")
+        say("all pages need a token")
+        suggest(f"next: to open those of some spaces: {moot('authority add', name, anonymous=True, spaces='SPACES')}")
     else:
-        say(f"the cluster accepts users of {name}\nnext: moot token create alice@{name} --ttl 1h")
+        say(f"the cluster accepts users of {name}")
+        suggest(f"next: {moot('token create', f'alice@{name}', ttl='1h')}")
 
     _warn_of_split_names(group_lists or [])
     if EVERY_CLIENT in audiences:

@@ -11,7 +11,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.config import ConfigurationFile
-from cluster.cli.output import Reason, changing, command, if_json, say, without_json
+from cluster.cli.output import Reason, changing, command, if_json, out, say, without_json
 from cluster.cli.target_options import global_target
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.config import is_host, load
@@ -23,7 +23,7 @@ from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.tools.local.node_secrets import NodeSecrets
 from cluster.tools.rpc.rows import row_of
 
-NEW_FILES: Final = "all clients need new files: moot token create --context"
+NEW_FILES: Final = "all clients need new files: moot token create USER --ttl TIME --context FILE"
 ANY_NODE: Final = "any"
 """A placeholder node name, which the configuration requires but this command does not use."""
 
@@ -116,7 +116,7 @@ def status(
             else f"no secrets: {data} is not a node's data directory"
         )
     else:
-        say("\n".join(f"{name.replace('_', ' '):<10} {value}" for name, value in known.items()))
+        out.lines("\n".join(f"{name.replace('_', ' '):<10} {value}" for name, value in known.items()))
     return Exit.DONE if secrets is not None else Exit.NO
 
 

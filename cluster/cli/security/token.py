@@ -16,6 +16,7 @@ from cluster.client.context_file import Context, check_address
 from cluster.client.trust import cluster_authorities
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import moment
+from cluster.foundation.suggestions import command_line, quoted
 
 SUFFIX: Final = ".toml"
 
@@ -87,7 +88,8 @@ def create(
         raise WrongUsage(
             f"for this command, --context names a file to write, but {str(context)!r} does not end in {SUFFIX}",
             state="nothing was sent",
-            next_step=f"write --context {context}{SUFFIX}; or to use that context: moot --context {context} token create ...",
+            next_step=f"write --context {quoted(f'{context}{SUFFIX}')}; or to use that context: "
+            + command_line(["--context", str(context), "token", "create", "USER", "--ttl", "TIME"]),
         )
     if gateways and context is None:
         raise WrongUsage("--gateway requires --context FILE.toml", state="nothing was sent")

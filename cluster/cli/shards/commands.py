@@ -10,11 +10,12 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
-from cluster.cli.output import changing, command, if_json, out, say, state, styled, table
+from cluster.cli.output import changing, command, if_json, out, say, state, styled, suggest, table
 from cluster.cli.status.commands import replicas_cell, shard_row
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import Exit, Unreachable
 from cluster.foundation.humanize import numbers
+from cluster.foundation.suggestions import moot
 from cluster.tools.admin import isolation
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
@@ -121,7 +122,7 @@ def tell_lost_quorums(lost: Sequence[Lost]) -> None:
         by_missing.setdefault(tuple(each["missing"]), []).append(each["shard"])
     for missing, shards in by_missing.items():
         say(f"\n{numbers(shards)}: no majority of the voters is alive, {', '.join(missing)} missing", "red")
-        say(recovery_advice(missing))
+        suggest(recovery_advice(missing))
 
 
 # show
@@ -163,7 +164,7 @@ def _print_configuration(row: dict[str, Any]) -> None:
         grid.add(name, state(member["state"]), role, member["replica_id"], member["match_index"], member["lag_entries"])
     out.print(grid)
     for line in _progress_notes(row):
-        say(f"\n{line}", "yellow")
+        suggest(f"\n{line}", "yellow")
 
 
 def _progress_notes(row: dict[str, Any]) -> list[str]:
@@ -176,8 +177,8 @@ def _progress_notes(row: dict[str, Any]) -> list[str]:
 
     voter = next((member["node_id"] for member in row["members"] if member["role"] != "learner"), "NODE")
     notes += [
-        f"{learner} is a learner: a move is incomplete. Repeat `moot shards move` to finish it, or undo it with: moot"
-        f" shards move {row['shard']} --from {learner} --to {voter}"
+        f"{learner} is a learner: a move is incomplete. Repeat the move to finish it, or undo it with: "
+        + moot("shards move", row["shard"], from_=learner, to=voter)
         for learner in learners
     ]
 

@@ -19,9 +19,11 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, if_json, note, out, say, styled, wants_json
+from cluster.cli.selection import with_selection
 from cluster.cli.shards.commands import ShardNumber
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.foundation.humanize import counted, duration
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.leader import ShardLeader
@@ -132,14 +134,14 @@ def move(
         raise WrongUsage(
             f"cannot move a replica from {leaving} to the same node",
             state="nothing was sent",
-            next_step=f"moot shards show {shard}; moot nodes",
+            next_step=f"{moot('shards show', shard)}; moot nodes",
         )
 
     progress = Progress(shard, leaving, joining)
     try:
         run(_drive_with_progress(addresses, progress, timeout, force))
     except KeyboardInterrupt:
-        note(f"\nstopped waiting; {_resume_advice(progress)}")
+        note(f"\nstopped waiting; {with_selection(_resume_advice(progress))}")
         raise
 
     if_json(_row(progress))
@@ -163,7 +165,7 @@ def _row(progress: Progress) -> dict[str, Any]:
 
 
 def _resume_advice(progress: Progress) -> str:
-    return f"moot shards show {progress.shard} shows the progress; repeat the command to resume"
+    return f"`{moot('shards show', progress.shard)}` shows the progress; repeat the command to resume"
 
 
 async def _drive_with_progress(addresses: list[NodeRoute], progress: Progress, timeout_s: float, force: bool) -> None:

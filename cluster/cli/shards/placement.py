@@ -65,7 +65,7 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
         raise CommandFailed(
             error.message,
             state="nothing changed",
-            next_step="shard 0 has no leader: moot shards list shows the missing nodes and what to do",
+            next_step="shard 0 has no leader: `moot shards list` shows the missing nodes and what to do",
             code=Exit.UNREACHABLE,
             reason="NO_LEADER",
         ) from error

@@ -15,9 +15,11 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, document_of, run
 from cluster.cli.output import changing, if_json, note, say
+from cluster.cli.selection import with_selection
 from cluster.cli.shards.commands import ShardNumber
 from cluster.foundation.command_errors import CommandFailed, WrongUsage
 from cluster.foundation.humanize import counted, duration, size
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.tools.rpc.calls import NodeRoute
@@ -119,7 +121,7 @@ def split(
     try:
         run(_drive(addresses, watched, timeout, dry_run=dry_run, wait=wait))
     except KeyboardInterrupt:
-        note(f"\nstopped waiting; {_goes_on(watched)}")
+        note(f"\nstopped waiting; {with_selection(_goes_on(watched))}")
         raise
     if_json(_row(watched))
     _print(watched, dry_run=dry_run)
@@ -136,7 +138,7 @@ def _hash_of(text: str) -> int:
 
 
 def _usage_error(message: str) -> CommandFailed:
-    return WrongUsage(message, state="nothing was sent", next_step="moot shards list shows hashes")
+    return WrongUsage(message, state="nothing was sent", next_step="`moot shards list` shows hashes")
 
 
 async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: float, *, dry_run: bool, wait: bool) -> None:
@@ -178,8 +180,8 @@ async def _drive(addresses: list[NodeRoute], watched: SplitProgress, timeout_s: 
 
 
 def _goes_on(watched: SplitProgress) -> str:
-    command = f"moot shards split {watched.shard}" + (f" --at {watched.at:08x}" if watched.at is not None else "")
-    return f"moot shards show {watched.shard} shows the progress; {command} resumes waiting"
+    command = moot("shards split", watched.shard, at=None if watched.at is None else f"{watched.at:08x}")
+    return f"`{moot('shards show', watched.shard)}` shows the progress; `{command}` resumes waiting"
 
 
 def _row(watched: SplitProgress) -> dict[str, Any]:

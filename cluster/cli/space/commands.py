@@ -9,10 +9,11 @@ import typer
 from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster, run
-from cluster.cli.output import command, if_json, out, print_failure, say, styled, table
+from cluster.cli.output import command, if_json, out, print_failure, say, styled, suggest, table
 from cluster.errors import ClusterError, InvalidName
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
+from cluster.foundation.suggestions import moot
 from cluster.ids import check_space
 from cluster.tools.rpc.rows import row_of, rows_of
 from cluster.tools.stubs.names import is_integer
@@ -106,11 +107,11 @@ def show(cluster: Cluster, name: SpaceName) -> None:
         out.print(records)
 
     for aggregate, measures in schema.get("aggregates", {}).items():
-        say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=f"moot space aggregate {name} {aggregate}")
+        say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=moot("space aggregate", name, aggregate))
     for index, ordered_by in schema.get("indexes", {}).items():
         _print_index(name, index, ordered_by, schema.get("indexOptions", {}).get(index, {}))
     for measure, scope in schema.get("scopedMeasures", {}).items():
-        say(f"\nmeasure {measure}: for each {scope}", hint=f"moot space aggregate {name} {measure} {scope}=KEY")
+        say(f"\nmeasure {measure}: for each {scope}", hint=moot("space aggregate", name, measure, f"{scope}=KEY"))
     for refusal, description in schema.get("refusals", {}).items():
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
 
@@ -118,18 +119,18 @@ def show(cluster: Cluster, name: SpaceName) -> None:
 def _print_index(space: str, index: str, ordered_by: list[str], options: dict[str, Any]) -> None:
     """Print the fields and options of an index, and a command that queries it."""
     parts = [", ".join((*ordered_by, "key"))]
-    query = f"moot space find {space} {index}"
+    conditions = []
     if scope := options.get("scope"):
         parts.append(f"for each {scope}")
-        query += f" {scope}=KEY"
+        conditions.append(f"{scope}=KEY")
     if words := options.get("words"):
         parts.append(f"words in {words}")
-        query += f" {words}=WORDS"
+        conditions.append(f"{words}=WORDS")
     if options.get("ranked"):
         parts.append("best matches first")
     if tags := options.get("tags"):
         parts.append(f"tags in {tags}")
-    say(f"\nindex {index}: {'; '.join(parts)}", hint=query)
+    say(f"\nindex {index}: {'; '.join(parts)}", hint=moot("space find", space, index, *conditions))
 
 
 async def _fetch_space(cluster: Cluster, name: str) -> tuple[Any, dict[str, int], list[dict[str, Any]]]:
@@ -179,7 +180,7 @@ def _print_versions(name: str, versions: list[dict[str, Any]], failed: list[dict
     for failure in failed:
         out.print(Text(f"{failure['document']} kept its code {failure['code_hash'][:12]}: its upgrade failed", style="yellow"))
     if failed:
-        say(f"why      moot space errors {name}; again: moot space retry {name}", "dim")
+        suggest(f"why      {moot('space errors', name)}; again: {moot('space retry', name)}", "dim")
 
 
 def _parameters(description: dict[str, Any]) -> str:
@@ -245,7 +246,7 @@ def errors(
         heading = f"{row['document']} at {row['position']}, {row['channel'] or 'create'} by {row['sender']}"
         print_failure(row["error_id"], row["time_ms"], heading, row["traceback"])
     if len(rows) < limit:
-        say(f"earlier failures: moot doc replay {name}/KEY", "dim")
+        suggest(f"earlier failures: {moot('doc replay', f'{name}/KEY')}", "dim")
     return Exit.NO if error_id and not rows else Exit.DONE
 
 

@@ -37,6 +37,7 @@ from cluster.errors import (
 from cluster.foundation.command_errors import Exit, Refused
 from cluster.foundation.consent import consenting
 from cluster.foundation.humanize import counted
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
@@ -154,7 +155,7 @@ async def _create_target_space(past: Client, present: Client, name: str, to: str
         if found - same or wanted.keys() - found:
             raise Refused(
                 f"the code of space {to} differs from that of the restored space {name}, and would run on the copied documents",
-                next_step=f"name a new space; or if the code of {to} is wrong: moot space rollback {to}",
+                next_step=f"name a new space; or if the code of {to} is wrong: {moot('space rollback', to)}",
                 reason="OTHER_CODE",
             )
 

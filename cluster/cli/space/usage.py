@@ -13,6 +13,7 @@ from cluster.cli.output import Reason, changing, command, if_json, out, say, tab
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import moment
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import row_of, value_of
 from cluster.tools.status.status import PATIENT_S
 
@@ -93,7 +94,7 @@ def fund(
         raise WrongUsage(
             "STEPS, --daily or --unlimited is required",
             state="nothing was sent",
-            next_step=f"moot space fund {name} STEPS; pass 0 to enforce the current balance",
+            next_step=f"{moot('space fund', name, 'STEPS')}; pass 0 to enforce the current balance",
         )
     quota = {} if daily is None else {"daily": daily}
     answer = cluster.ask("FundSpace", space=name, steps=steps or 0, unlimited=unlimited, reason=reason, **quota)
@@ -104,7 +105,7 @@ def fund(
 
 def _show_balance(name: str, balance: dict[str, Any] | None) -> None:
     if balance is None or not balance["limited"]:
-        say(f"{name} has no limit", hint=f"moot space fund {name} STEPS sets one")
+        say(f"{name} has no limit", hint=f"`{moot('space fund', name, 'STEPS')}` sets one")
         return
     daily = f", at least {balance['daily']:,} each day" if balance["daily"] else ""
     style = "bold red" if balance["left"] <= 0 else "bold"

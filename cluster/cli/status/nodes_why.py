@@ -50,7 +50,7 @@ async def _opinions(node: str, addresses: Sequence[NodeRoute]) -> tuple[list[dic
         if any(isinstance(answer, UnknownNode) for answer in answers.values()):
             raise Refused(
                 f"no node has a record of a node named {node}",
-                next_step="moot nodes lists the nodes",
+                next_step="`moot nodes` lists the nodes",
                 reason=UnknownNode.reason,
             )
         raise Unreachable()

@@ -145,7 +145,7 @@ async def _check_all_known(context: AdminContext) -> None:
     if missing := _unknown(context.core.metadata.current):
         raise InvalidRequest(
             f"{', '.join(missing)} never started, and would be unable to join after the secrets are rotated; first start the "
-            "missing nodes, or remove them (moot node decommission)"
+            "missing nodes, or remove them (moot node decommission NODE)"
         )
 
 

@@ -27,6 +27,7 @@ from cluster.foundation.security.certificates import certificate_fingerprint, ke
 from cluster.foundation.security.invitation import Invitation
 from cluster.foundation.security.secrets import Secrets, SecretsDirectory
 from cluster.foundation.security.tls import PeerContexts, newcomer_context, peer_contexts
+from cluster.foundation.suggestions import command_line
 from cluster.foundation.text_files import text_of
 from cluster.node.membership.join_client import Introduce, JoinCredentials, JoinResponse, introduce_to
 from cluster.node.transport.introduction import fetch_authority
@@ -153,8 +154,8 @@ def first_credentials(config: NodeConfig, path: Path) -> Credentials:
     elif stored is None:
         secrets = Secrets.create()
         _log.info(
-            "created a secure cluster; to add nodes, run: moot --node-data %(path)s node invite",
-            log_event("secure_cluster_begun", path=path),
+            "created a secure cluster; to add nodes, run: %(command)s",
+            log_event("secure_cluster_begun", path=path, command=command_line(["--node-data", str(path), "node", "invite"])),
         )
     else:
         return stored

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from cluster.errors import WrongCluster
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.logs import log_event
+from cluster.foundation.suggestions import moot
 from cluster.node.membership.cluster_file import ClusterFile
 from cluster.router.auth.identity import is_loopback_host
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -62,7 +63,7 @@ def _find_ineffective(
     if sources["replication_factor"] != "default" and config.replication_factor != factor:
         why = f"the cluster has a replication factor of {factor}"
         if config.replication_factor > factor:
-            why += f"; to raise it once there are enough nodes, run `moot shards replicate {config.replication_factor}`"
+            why += f"; to raise it once there are enough nodes, run `{moot('shards replicate', config.replication_factor)}`"
         yield "replication_factor", config.replication_factor, why
 
     shard_count = None

@@ -25,7 +25,7 @@ class HaltLog:
     def report_halt(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """Log a halt, with a traceback if an unexpected exception caused it."""
         _log.error(
-            "shard %(shard)d has halted on this node: %(why)s; moot status shows the remedy",
+            "shard %(shard)d has halted on this node: %(why)s; `moot status` shows the remedy",
             log_event("shard_halted", shard=shard, why=cause),
             exc_info=error,
         )

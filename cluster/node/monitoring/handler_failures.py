@@ -62,7 +62,7 @@ class HandlerFailures:
         fields = {"space": space, "channel": failure.channel, "request": failure.error_id, "trace": failure.trace}
         _log.warning(
             f"the code of space %(space)s failed in %(channel)s ({error_format(failure.trace)}, %(before)d earlier failures "
-            "not logged); see moot space errors",
+            "not logged); see `moot space errors`",
             log_event("code_failed", **fields, before=self._unlogged),
         )
         self._logged_ms = self._clock()

@@ -89,7 +89,7 @@ class RouterSecurity:
             self.identity.revalidate_streams()
             if number > self._keys.credential.number:
                 _log.warning(
-                    "the cluster's secrets were rotated; restart this router with a new credential: moot secrets router",
+                    "the cluster's secrets were rotated; restart this router with a new credential (`moot secrets router`)",
                     log_event("router_credential_outdated"),
                 )
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.access import Access, Role
+from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Principal
 
 
@@ -159,10 +160,8 @@ def check_role(access: Access, caller: str, method: str, request: dict[str, Any]
             return
         missing = f"owner:{foreign[0]}" if foreign else "operator"
 
-    raise PermissionDenied(
-        f"{caller} needs the role {missing} for {method}; an operator can grant it: moot access grant {caller} {missing}",
-        role=missing,
-    )
+    grant = moot("access grant", caller, missing)
+    raise PermissionDenied(f"{caller} needs the role {missing} for {method}; an operator can grant it: {grant}", role=missing)
 
 
 def _spaces_of(request: dict[str, Any]) -> list[str]:

@@ -16,6 +16,7 @@ from cluster.errors import InvalidRequest, PermissionDenied, Unauthenticated
 from cluster.foundation.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access, ClaimSelection, selection_of
 from cluster.foundation.guests import GUEST_AUTHORITY, GUEST_TOKEN, guest_of, is_guest
 from cluster.foundation.session.claims import encode_claims
+from cluster.foundation.suggestions import moot
 from cluster.ids import Principal, check_space
 from cluster.router.auth import audit
 from cluster.router.auth.guest_admission import GuestAdmission
@@ -345,7 +346,7 @@ class TokenIdentity:
         authority = client_principal(user).rpartition("@")[2]
         if authority not in self._delegates[delegate] or authority not in self._authorities:
             role = f"delegate:{authority}"
-            message = f"{delegate} may not act for {user}; an operator can allow it: moot access grant {delegate} {role}"
+            message = f"{delegate} may not act for {user}; an operator can allow it: {moot('access grant', delegate, role)}"
             raise PermissionDenied(message, role=role)
         if user in self._with_role:
             raise PermissionDenied(f"a delegate cannot act for {user}, who has a role in this cluster")

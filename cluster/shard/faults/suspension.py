@@ -19,6 +19,7 @@ from typing import Final
 from cluster.documents.runtime import EVERYTHING
 from cluster.errors import ClusterError, CodeMissing, DocumentSuspended, Unavailable
 from cluster.errors.wording import STRANDED
+from cluster.foundation.suggestions import moot
 from cluster.shard.apply.upgrades import next_code
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.link_filters import link_filter
@@ -136,6 +137,6 @@ def _explain(live: LiveDocument) -> tuple[str, str]:
     if live.frozen:
         return "the document is frozen", "an operator must thaw it"
     if live.upgrade_failed:
-        remedy = f"fix the hook (moot space errors {space}) and deploy it, or run: moot space rollback {space}"
+        remedy = f"fix the hook ({moot('space errors', space)}) and deploy it, or run: {moot('space rollback', space)}"
         return "its upgrade has failed", remedy
     return "no upgrade leads to that code", f"deploy a higher version of {space} that keeps the document's fields"

@@ -22,6 +22,7 @@ from __future__ import annotations
 import math
 from collections.abc import Generator, Iterator
 
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement import leaders, splits
@@ -192,7 +193,9 @@ class Controller:
 
     def _may_change(self, draft: Draft, shard: ShardId, held: str) -> bool:
         if shard in draft.view.settings.frozen_shards:
-            draft.explain(shard, State.FROZEN, f"it is frozen: run `moot shards thaw {shard}` to let its replicas move again")
+            draft.explain(
+                shard, State.FROZEN, f"it is frozen: run `{moot('shards thaw', shard)}` to let its replicas move again"
+            )
             return False
         if held:
             draft.explain(shard, State.WAITING, held)

@@ -10,6 +10,7 @@ from msgspec.structs import asdict
 
 from cluster.errors import InvalidSetting, PermissionDenied
 from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.suggestions import moot
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.system import access, hosts
 from cluster.shard.system.hosts import SPACE_HOSTS_MAX, AssignHosts, hosts_of
@@ -45,7 +46,7 @@ def would_change(context: AdminContext, request: AssignHosts) -> bool:
     try:
         access.check_sender(context.system_document.sender, metadata.access, request)
     except PermissionDenied:
-        why = f"only an operator can change host names, with: moot space settings {request.space} --set {SETTING}=NAME"
+        why = f"only an operator can change host names, with: {moot('space settings', request.space, set=f'{SETTING}=NAME')}"
         raise PermissionDenied(why, role="operator") from None
     return hosts.decide(request, metadata, "", 0) is not metadata
 

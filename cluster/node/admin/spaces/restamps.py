@@ -7,6 +7,7 @@ from typing import NamedTuple
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.documents.deploy.restamping import find_obstacle, restamped
 from cluster.errors import InvalidRequest
+from cluster.foundation.suggestions import moot
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.spaces.commits import commit_deployment, fetch_bundle, programs_of, wait_until_known
 from cluster.shard.model.code.deployments import Space
@@ -33,9 +34,9 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
     """Return what prevents restamping an outdated space, if anything."""
     name = space.name
     if len(space.served_codes) > 1:
-        remedy = f"deploy the new code to all documents: moot space deploy {name} FILE"
+        remedy = f"deploy the new code to all documents: {moot('space deploy', name, 'FILE')}"
         if await _may_roll_back(context, space):
-            remedy += f"; or run: moot space rollback {name}"
+            remedy += f"; or run: {moot('space rollback', name)}"
         return Obstacle(name, "a gradual rollout is unfinished", remedy)
     if space.predecessors(b"") != [space.code_hash]:
         reason = "documents may still have rolled-back code, which they cannot leave without an upgrade hook"
@@ -47,7 +48,8 @@ async def check_space(context: AdminContext, space: Space) -> Obstacle | None:
         return None
 
     version = f" as version {space.version_max + 1}, because of a rollback" if _is_behind(space) else ""
-    return Obstacle(name, reason, f"test its source with this release, and deploy it{version}: moot space deploy {name} FILE")
+    deploy = moot("space deploy", name, "FILE")
+    return Obstacle(name, reason, f"test its source with this release, and deploy it{version}: {deploy}")
 
 
 async def _may_roll_back(context: AdminContext, space: Space) -> bool:

@@ -21,6 +21,7 @@ from cluster.foundation.decoding import UNDECODABLE
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Reply
+from cluster.foundation.suggestions import moot
 from cluster.ids import Principal, ShardId
 from cluster.shard.faults.suspension import suspended_error
 from cluster.shard.map.hashing import HASH_SPACE
@@ -80,7 +81,7 @@ def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: State
         raise PermissionDenied(
             f"only owners and operators may list the documents of {space}; to allow others, add a @read.listing below the "
             "gate of its class. Whoever it admits (every user, with `listing = anyone`) sees all keys. To give full control of "
-            f"the space instead, have an operator run: moot access grant {caller} owner:{space}",
+            f"the space instead, have an operator run: {moot('access grant', caller, f'owner:{space}')}",
             by="listing",
         )
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.shard.map.recoveries import Recovery
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -35,7 +36,8 @@ def why_stopped(node: NodeId, recovery: Recovery) -> str:
     """Return the error message for a node that missed this recovery."""
     return (
         f"the cluster was recovered without {', '.join(recovery.lost)} by nodes that did not know {node}. Its replicas may "
-        f"have acknowledged commands missing from the cluster: keep its data directory and run `moot node decommission {node}`"
+        "have acknowledged commands missing from the cluster: keep its data directory and run "
+        f"`{moot('node decommission', node)}`"
     )
 
 
