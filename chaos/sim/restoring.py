@@ -1,8 +1,8 @@
 """The final phase of some runs: all machines are lost, and a new cluster is restored from the archive.
 
-Every document must be unchanged except for its epoch. No alarm may fire until an operator releases the missed alarms, and then
-all of them must. An earlier point in time is restored too, where each document must match what the replicas had at its
-position.
+Every document must be unchanged except for its epoch. No alarm may fire until an operator releases the missed alarms, and all
+of them must fire before the cluster admits users. An earlier point in time is restored too, where each document must match what
+the replicas had at its position.
 
 In half of these runs, one machine outlives the others. An operator recovers it from quorum loss, and it continues to archive a
 new timeline for each shard (`cluster.shard.archive.logs`). If it was down for a while, it catches up from the archive.
@@ -120,7 +120,7 @@ def _restored(world: World, at_ms: float) -> dict[Name, DocumentCheckpoint]:
 
 
 def _release_alarms(world: World, node: LoneNode) -> None:
-    """Release the missed alarms and ask timeouts, and wait for those in the `clock` space. Others may need a payment first."""
+    """Release the missed alarms and ask timeouts, and check those of `clock` when users return. Others may need a payment."""
     replicas = node.core.replicas.values()
     clocks = [(replica, name) for replica in replicas for name in world.documents_of(replica.id) if name[0] == "clock"]
 
@@ -130,7 +130,9 @@ def _release_alarms(world: World, node: LoneNode) -> None:
 
     if missed():
         _order(node, RELEASE_CHANNEL, Release(RELEASED_PER_SECOND))
-        node.run_until("released alarms have not fired", lambda: not missed())
+        node.run_until("released alarms have not fired", lambda: not (missed() and node.core.metadata.current.closed))
+        if missed():
+            raise Violation("restore", "the restored cluster admits users before its overdue alarms have fired")
         world.marks["alarms_released"] += 1
 
 

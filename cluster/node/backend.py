@@ -7,11 +7,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
+from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Delta, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.node.core import reopening
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.monitoring.call_latency import InFlightCalls, LatencyHistogram
-from cluster.router.backend import Deliver, Follow
+from cluster.router.backend import Deliver, Follow, Stream
+from cluster.shard.model.metadata_cache import MetadataCache
 
 if TYPE_CHECKING:
     from cluster.node.telemetry.tracing import Tracing
@@ -42,6 +45,10 @@ class NodeStream:
         self._loop.core.clients.streams.submit_to_node(self._number, node, operation, monotonic_ms())
         self._loop.wake()
 
+    def reply(self, reply: Reply) -> None:
+        """Respond to an operation without submitting it."""
+        self._loop.on_client(self._loop.core.clients.streams.reply, self._number, reply)
+
     def connection(self, principal: str, watch: int) -> str:
         """See `cluster.router.backend.Stream`."""
         return self._loop.core.clients.streams.connection(self._number, principal, watch)
@@ -69,6 +76,37 @@ class ClientStream(NodeStream):
         self._loop.on_client(self._loop.core.submit, self._number, operations, now_ms)
 
 
+class ScreenedStream:
+    """A client's stream that was opened while a restored cluster was closed. Later streams need no check."""
+
+    def __init__(self, stream: ClientStream, metadata: MetadataCache) -> None:
+        self._stream = stream
+        self._metadata = metadata
+        self.grant = stream.grant
+        self.connection = stream.connection
+        self.close = stream.close
+
+    @property
+    def follow(self) -> Follow | None:
+        return self._stream.follow
+
+    def submit(self, operations: list[Operation]) -> None:
+        if admitted := list(filter(self._screen, operations)):
+            self._stream.submit(admitted)
+
+    def submit_to(self, part: int, operation: Operation) -> None:
+        if self._screen(operation):
+            self._stream.submit_to(part, operation)
+
+    def _screen(self, operation: Operation) -> bool:
+        """Return whether an operation may pass, and reject it otherwise."""
+        metadata = self._metadata.current
+        if reopening.admits(metadata, operation):
+            return True
+        self._stream.reply(Reply(operation.id, failure=failure_of(reopening.closed_error(metadata))))
+        return False
+
+
 class Admin(Protocol):
     """The handler of admin calls; see `cluster.node.admin.service`."""
 
@@ -94,10 +132,11 @@ class NodeBackend:
         self._admin = admin
         self._ready = ready
 
-    def open(self, deliver: Deliver, principal: str = "") -> ClientStream:
-        if self._tracing is not None:
-            return self._tracing.open(self._loop, deliver, self._times)
-        return ClientStream(self._loop, deliver, self._times)
+    def open(self, deliver: Deliver, principal: str = "") -> Stream:
+        open_stream = ClientStream if self._tracing is None else self._tracing.open
+        stream = open_stream(self._loop, deliver, self._times)
+        metadata = self._loop.core.metadata
+        return ScreenedStream(stream, metadata) if metadata.current.closed else stream
 
     @property
     def parts(self) -> list[int]:

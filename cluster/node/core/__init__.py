@@ -25,6 +25,7 @@ paths.py            checks that data reaches each peer, and replaces connections
 bulk_links.py       extends the timeouts of transfers on slow or busy connections
 routers.py          the routers that are attached to this node, and what they may send
 readiness.py        decides whether load balancers should send clients to the node
+reopening.py        keeps users out of a restored cluster until its overdue alarms have run
 clocks.py           detects clock skew between nodes
 cluster_time.py     a cluster-wide monotonic time for sessions and invitations
 node_metadata.py    a node's persistent metadata about itself, its replicas and its peers

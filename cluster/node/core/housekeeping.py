@@ -11,6 +11,7 @@ from collections.abc import Callable
 from cluster.node.core.context import CoreContext
 from cluster.node.core.divergence.detector import DivergenceDetector
 from cluster.node.core.placement.agent import PlacementAgent
+from cluster.node.core.reopening import Reopening
 from cluster.node.core.replicas.custody import Custody
 from cluster.node.core.replicas.halts import Halts
 from cluster.node.core.replicas.lagging import LaggingReplicas
@@ -48,6 +49,7 @@ class Housekeeping:
         purger: Purger,
         placement: PlacementAgent,
         evictor: Evictor,
+        reopening: Reopening,
         now_ms: float,
     ) -> None:
         self._context = context
@@ -63,6 +65,7 @@ class Housekeeping:
         self._purger = purger
         self._placement = placement
         self._evictor = evictor
+        self._reopening = reopening
 
         self._now_ms = now_ms
         self.due_ms = now_ms + EVERY_MS
@@ -98,6 +101,7 @@ class Housekeeping:
             self._retired_history.forget_complete()
             self._lagging.look(now_ms)
             self._log_retention.look(now_ms)
+            self._reopening.look(now_ms)
             context.schedule.begin_housekeeping()
 
         if context.schedule.untidy:

@@ -1,7 +1,8 @@
 """Decides whether load balancers should send clients to a node, and whether a rolling update may proceed past it.
 
 A node that has started becomes ready when it reaches a leader and its replicas have applied what their leaders had committed
-when they first heard from them. From then on, only a partition or a shutdown makes it unready.
+when they first heard from them. From then on, only a partition or a shutdown makes it unready. No node of a
+restored cluster is ready before it admits users.
 
 Invariant: an election, or a shard without a quorum, does not make a ready node unready, and holds up a starting node for only
 PATIENCE election timeouts. All nodes see such a fault at the same time, so it would take the whole cluster out of rotation.
@@ -29,6 +30,7 @@ class Status(Enum):
     NO_LEADER = "not in contact with any leader"
     CATCHING_UP = "catching up"
     CUT_OFF = "cut off from leaders that its clients need"
+    CLOSED = "part of a restored cluster that does not admit users yet"
     STOPPING = "stopping"
 
 
@@ -40,6 +42,7 @@ class Observation(NamedTuple):
     behind: whether a replica is catching up with its leader, or building an index that its leader has.
     blocked: whether a replica cannot catch up now, because it has no contact with a leader or has a fault.
     probed: whether a replica has received only probes. Unless it is up to date, its leader is about to send more.
+    closed: whether the cluster keeps users out after a restore.
     """
 
     in_contact: bool
@@ -47,6 +50,7 @@ class Observation(NamedTuple):
     behind: bool = False
     blocked: bool = False
     probed: bool = False
+    closed: bool = False
 
 
 class Readiness:
@@ -84,6 +88,8 @@ class Readiness:
             self.status = Status.NO_LEADER
         elif not self.has_caught_up:
             self.status = Status.CATCHING_UP
+        elif seen.closed:
+            self.status = Status.CLOSED
         else:
             self.status = Status.CUT_OFF if seen.cut_off else Status.READY
         return self.status
@@ -97,8 +103,9 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
         return routes.is_led(shard) and routes.reachable_leader(shard) is not None
 
     in_contact = core.metadata.current.version > 0 and any(has_leader(each.shard) for each in core.routing.map.shards)
+    closed = bool(core.metadata.current.closed)
     if not (replicas and in_contact):
-        return Observation(in_contact, routes.unreachable_leaders.sends_away, behind=False, blocked=False, probed=False)
+        return Observation(in_contact, routes.unreachable_leaders.sends_away, closed=closed)
 
     behind = False
     blocked = False
@@ -116,4 +123,4 @@ def observe(core: NodeCore, now_ms: float, *, replicas: bool) -> Observation:
                 behind = True
                 break
             blocked = True
-    return Observation(in_contact, routes.unreachable_leaders.sends_away, behind, blocked, probed)
+    return Observation(in_contact, routes.unreachable_leaders.sends_away, behind, blocked, probed, closed)

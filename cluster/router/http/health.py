@@ -34,7 +34,7 @@ class HealthPaths:
             await self._app(scope, receive, send)
             return
         serves = path == LIVE or self._ready()
-        body = b"ok\n" if serves else b"this node is catching up, stopping, or cut off from the leaders; see its log\n"
+        body = b"ok\n" if serves else b"this node is catching up, stopping, cut off, or closed after a restore; see its log\n"
         headers = [
             (b"content-type", b"text/plain; charset=utf-8"),
             (b"content-length", b"%d" % len(body)),

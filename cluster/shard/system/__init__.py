@@ -15,5 +15,5 @@ recoveries.py      recovery of shards from quorum loss
 balances.py        prepaid quotas of spaces
 settings.py        per-space settings
 hosts.py           host names of spaces
-held_alarms.py     release of the alarms and asks that are held after a restore
+held_alarms.py     release of the alarms and asks that are held after a restore, and the return of users
 """

@@ -12,7 +12,7 @@ from cluster.raft.events import LivenessChanged
 
 ALWAYS = {"transfers.tick", "divergences.tick", "retired_history.tick", "evictor.tick"}
 EACH_ROUND = {"lifecycle.inquire", "narrowing.end_round", "custody.begin_round", "narrowing.begin_round", "lagging.look"}
-EACH_ROUND |= {"retired_history.forget_complete", "log_retention.look"}
+EACH_ROUND |= {"retired_history.forget_complete", "log_retention.look", "reopening.look"}
 FAILED = {"placement.look_at", "context.replica_changed"}
 DAMAGED = FAILED | {"halts.look_after"}
 HEALTHY = DAMAGED | {"replica.housekeep", "divergences.housekeep", "purger.look_at"}

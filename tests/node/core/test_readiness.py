@@ -35,6 +35,7 @@ HISTORIES = {  # steps of (election timeouts since the start, observation, statu
         (112, ALONE, READY),
     ],
     "a lost quorum": [(0, WELL, READY), (1, ALONE, READY), (1 + PATIENCE, ALONE, NO_LEADER), (99, BLOCKED, READY)],
+    "a restore": [(0, WELL._replace(closed=True), Status.CLOSED), (1, WELL, READY)],
     "a partition": [(0, WELL, READY), (1, CUT_OFF, Status.CUT_OFF), (2, WELL, READY)],
 }
 
@@ -116,7 +117,7 @@ def test_a_replica_is_behind_only_while_it_can_catch_up(state, expected):
             node="n1",
             replicas={shard: replica},
             clients=Fields(routes=routes),
-            metadata=Fields(current=Fields(version=version)),
+            metadata=Fields(current=Fields(version=version, closed=())),
         )
         core.routing = Fields(map=Fields(shards=[Fields(shard=1), Fields(shard=2)]))
         core.replica_set = Fields(changes=Fields(builds=Fields(builders=lambda *_: {"n3"})))

@@ -34,7 +34,7 @@ class Leader:
         self.documents, self.closed, self.backlog, self.reporting = Documents(), set(), Counter(), set()
         self.fanout = SimpleNamespace(visited={}, documents=set())
         self.space = SimpleNamespace(code_hash=b"code", deployments=2, lists=lambda code_hash: code_hash == b"listed")
-        self.current = SimpleNamespace(held_alarms=HeldAlarms(), shard_map=SimpleNamespace(shards=range(3)))
+        self.current = SimpleNamespace(held_alarms=HeldAlarms(), closed=(), shard_map=SimpleNamespace(shards=range(3)))
         self.metadata = SimpleNamespace(
             current=self.current, find_space=lambda name: self.space, unlisted=None, suspends=lambda program: False
         )

@@ -61,7 +61,7 @@ class OpenAsks:
 class Leader:
     def __init__(self):
         self.documents, self.turn, self.closed, self.numbers = Documents(), ReadyBuilder(), set(), count(1)
-        self.current, self.admitted, self.now_ms = SimpleNamespace(held_alarms=HeldAlarms()), True, 100_000
+        self.current, self.admitted, self.now_ms = SimpleNamespace(held_alarms=HeldAlarms(), closed=()), True, 100_000
         metadata = SimpleNamespace(current=self.current)
         usage = SimpleNamespace(closed=self.closed.__contains__)
         self.task = Asks(

@@ -12,6 +12,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.node.core.context import CoreContext
 from cluster.node.core.deploy.forgotten_code import ForgottenCode
 from cluster.node.core.housekeeping import Housekeeping
+from cluster.node.core.reopening import Reopening
 from cluster.node.core.retention.eviction import Evictor
 from cluster.node.core.retention.history import HistoryRetention
 from cluster.node.core.retention.log_age import LogRetention
@@ -65,6 +66,7 @@ class BackgroundTasks:
             self.purger,
             replica_set.placement,
             Evictor(context, context.cache_budget),
+            Reopening(context, clients.streams),
             now_ms,
         )
 

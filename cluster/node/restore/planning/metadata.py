@@ -18,13 +18,13 @@ from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId
 from cluster.node.restore.catalog.catalog import Archive, Catalog, sound
 from cluster.node.restore.catalog.forks import forks_by_shard
 from cluster.node.restore.catalog.source import NO_CUTS, RestoreSource, SourceMissing, lineage_at
-from cluster.raft.lineage import TIMELINES_PROTOCOL_VERSION, Lineage
+from cluster.raft.lineage import Lineage
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.archive.names import code_name
 from cluster.shard.files.state import Files
-from cluster.shard.map.hashing import Interval
+from cluster.shard.map.hashing import EVERYTHING, Interval
 from cluster.shard.map.map import MapState
 from cluster.shard.map.nodes import PlacementSettings, RegisteredNode
 from cluster.shard.map.recoveries import RESTORED_BY, Recovery
@@ -44,6 +44,7 @@ from cluster.shard.storage.bundles import BundleStore, bundle_hash
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.system.held_alarms import REOPENING_PROTOCOL_VERSION
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
 
@@ -192,7 +193,8 @@ def restored_metadata(
         placement=PlacementSettings(replication_factor=now.placement.replication_factor),
         access=replace(now.access, nodes=(), invitations=(), secrets=CurrentSecrets()),
         held_alarms=EVERYTHING_HELD,
-        protocol=max(now.protocol, TIMELINES_PROTOCOL_VERSION),
+        closed=(EVERYTHING,),
+        protocol=max(now.protocol, REOPENING_PROTOCOL_VERSION),
         origins=origins,
     )
 
