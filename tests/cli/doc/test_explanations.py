@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.cli.doc import roles
+from cluster.documents.runtime import Code
 from cluster.examples.poll import Poll
 from cluster.ids import Position
 from tests.cli.printed_rows import rows_in
@@ -57,6 +58,7 @@ def test_a_history_without_denials_says_what_it_cannot_show(history, tmp_path, m
 def test_the_causes_of_an_abstention_are_named_only_if_there_is_one(history, tmp_path, monkeypatch, verdicts, explains):
     row = history["commands"][1]
     consulted = [{"document": "orgs/north", "policy": "is_agent", "verdict": each, "next_step": ""} for each in verdicts]
-    monkeypatch.setattr(roles, "denials", lambda _: [SimpleNamespace(position=Position(1, 2), row=row)])
+    denial = SimpleNamespace(position=Position(1, 2), row=row, outcome=SimpleNamespace(code=Code.DENIED))
+    monkeypatch.setattr(roles, "denials", lambda _: [denial])
     monkeypatch.setattr(roles, "_denial_row", lambda *_: {**row, "verdicts": consulted})
     assert any("a document abstains if" in line for line in printed(history, tmp_path, "why", "--denied")) is explains
