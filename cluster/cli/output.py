@@ -36,7 +36,7 @@ from rich.segment import Segment
 from rich.text import Text
 
 from cluster.cli.selection import selecting, with_selection
-from cluster.cli.tables import AdaptiveTable, indented, visible
+from cluster.cli.tables import AdaptiveTable, indented
 from cluster.cli.target_options import Folder, Target, add_target_options, keyword
 from cluster.errors import (
     Applied,
@@ -49,7 +49,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
-from cluster.foundation.humanize import moment
+from cluster.foundation.humanize import moment, visible
 from cluster.foundation.suggestions import command_line
 from cluster.tools.rpc.next_steps import Unreached, next_step, with_names
 

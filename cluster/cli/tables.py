@@ -15,6 +15,8 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
 
+from cluster.foundation.humanize import visible
+
 LONG_ROWS: Final = 1000
 """Tables with more rows are printed as plain lines, with column widths computed from this many leading rows."""
 CUT_WIDTH_MIN: Final = 12
@@ -24,20 +26,13 @@ PIECE_ROWS: Final = 1000
 WORD_MAX: Final = 16
 """Longer words may be wrapped. Names and local addresses fit within this length."""
 _GAP: Final = "  "
-_OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-"""Terminal control characters and bidirectional overrides. Line breaks are left to `indented`, and tabs are harmless."""
 _FURTHER_LINE: Final = re.compile(r"(?<=[^\n])\n+(?=[^\n])")
 _INDENT: Final = "    "
 
 
-def visible(text: str) -> str:
-    """Escape control characters as `\\u001b`, because names, payloads and errors are untrusted. Valid JSON stays valid."""
-    return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
-
-
 def indented(text: str | Text) -> str | Text:
     """Indent all lines after the first, so that a line break in a user's text cannot forge a line of the output."""
-    starts = [found.end() for found in _FURTHER_LINE.finditer(_text(text))]
+    starts = [found.end() for found in _FURTHER_LINE.finditer(str(text))]
     if not starts:
         return text
     whole = text if isinstance(text, Text) else Text(text)

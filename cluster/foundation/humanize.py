@@ -1,10 +1,19 @@
-"""Formats numbers, sizes and times for display."""
+"""Formats numbers, sizes, times and untrusted text for display."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import Final
+
+_OBEYED: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Terminal control characters and bidirectional overrides. Tabs are harmless, and the caller indents further lines."""
+
+
+def visible(text: str) -> str:
+    """Escape control characters as `\\u001b`, because names, payloads and errors are untrusted. Valid JSON stays valid."""
+    return _OBEYED.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def numbers(shards: Sequence[int]) -> str:

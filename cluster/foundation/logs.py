@@ -23,6 +23,7 @@ from datetime import datetime
 from typing import Any, Final, TextIO
 
 from cluster.errors import ClusterError, shortened
+from cluster.foundation.humanize import visible
 
 TEXT: Final = "%(asctime)s %(levelname)-8s %(name)s: %(message)s"
 REMEMBERED: Final = {logging.INFO: 1000, logging.WARNING: 500}
@@ -61,6 +62,10 @@ class TextFormatter(logging.Formatter):
 
     def __init__(self, node: str = "") -> None:
         super().__init__(TEXT.replace("%(name)s", f"[{node}] %(name)s") if node else TEXT)
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Format the record with its further lines indented, so that an error that quotes a user cannot forge a record."""
+        return visible(super().format(record)).replace("\n", "\n    ")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Format the message and truncate it to the size limit."""

@@ -40,28 +40,28 @@ class _Companion:
 _idle: list[_Companion] = []
 
 
-async def called_apart(*arguments: str, cwd: Path, patches: Mapping[str, Any] | None = None) -> Finished:
+async def called_apart(*arguments: str, cwd: Path, patches: Mapping[str, Any] | None = None, **variables: str) -> Finished:
     """Run `moot ARGUMENTS` in a companion process, with `patience`.
 
     patches: values that replace those at these dotted names during the command. They must be picklable.
     """
     _idle[:] = [each for each in _idle if each.process.poll() is None]  # a test's timeout kills the processes that it started
     companion = _idle.pop() if _idle else _Companion()
-    companion.pipe.send((arguments, cwd, patches or {}))
+    companion.pipe.send((arguments, cwd, patches or {}, variables))
     answer = await asyncio.to_thread(companion.pipe.recv)
     _idle.append(companion)
     assert isinstance(answer, Finished), answer
     return answer
 
 
-def _run(arguments: tuple[str, ...], cwd: Path, patches: Mapping[str, Any]) -> Finished | str:
+def _run(arguments: tuple[str, ...], cwd: Path, patches: Mapping[str, Any], variables: Mapping[str, str]) -> Finished | str:
     """Run a command, and return its result or the traceback of its exception."""
     try:
         with ExitStack() as stack:
             stack.enter_context(patience())
             for name, value in patches.items():
                 stack.enter_context(patch(name, value))
-            return called(*arguments, cwd=cwd)
+            return called(*arguments, cwd=cwd, **variables)
     except Exception:
         return format_exc()
 

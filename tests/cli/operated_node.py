@@ -39,7 +39,7 @@ class OperatedNode:
 
     async def moot(self, words: str, patches: Mapping[str, Any] | None = None) -> Finished:
         """Run a command in `folder`. See `called_apart` for `patches`."""
-        return await called_apart(*words.split(), "--address", self.address, cwd=self.folder, patches=patches)
+        return await called_apart(*words.split(), cwd=self.folder, patches=patches, MOOT_ADDRESS=self.address)
 
     async def json(self, words: str):
         """Run a command that must succeed, and return its JSON."""

@@ -197,5 +197,5 @@ async def test_a_router_of_a_lost_cluster_says_what_it_needs(tmp_path: Path) -> 
     stale = RouterCredential.issue(Secrets.create(), ["127.0.0.1"], time.time())
     async with a_cluster(tmp_path / "secure", init="secure") as (new, _):
         introductions = Introductions(config, router_id("r1", os.urandom), peer_contexts(stale.peer, stale.authority).dialling)
-        with pytest.raises(Unavailable, match="with a new credential .`moot secrets router`"):
+        with pytest.raises(Unavailable, match=r"with a new credential \(`moot secrets router`"):
             await introductions.find("127.0.0.1", new.config.peer_port)

@@ -113,3 +113,11 @@ def test_many_low_priority_lines_do_not_evict_a_warning(begin):
         log.info("%(number)d", log_event("counted", number=number))
     kept = [json.loads(line)["event"] for line in logs.buffered_lines()]
     assert kept == ["warned"] + ["counted"] * logs.REMEMBERED[logging.INFO]
+
+
+def test_an_error_that_quotes_a_user_cannot_forge_a_record() -> None:
+    text = "ann\x1b[2J\n2027-01-01 ERROR forged"
+    record = logging.makeLogRecord({"msg": text, "exc_info": (ValueError, ValueError(text), None)})
+    first, *further = logs.TextFormatter().format(record).splitlines()
+    assert first.endswith(r"ann\u001b[2J")
+    assert [line[:4] for line in further] == ["    "] * 3

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.node.drain import NodeName
-from cluster.cli.output import Reason, changing, if_json, out, say, table
+from cluster.cli.output import Reason, changing, if_json, out, suggest, table
 from cluster.cli.security.secrets import NEW_FILES, say_lacking
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.humanize import moment
@@ -31,7 +31,7 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     cluster.forget([node])
     lacking = list(answer.nodes_lacking)
     if_json({"node": node, **row_of(answer)})
-    say(f"{node} is fenced, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} is already fenced")
+    suggest(f"{node} is fenced, and the secrets are replaced; {NEW_FILES}" if answer.changed else f"{node} is already fenced")
     say_lacking(lacking)
     grid = table("at", "by", "what", "why", title="Do you recognize all of these changes?")
     for each in answer.recent:

@@ -11,7 +11,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.config import ConfigurationFile
-from cluster.cli.output import Reason, changing, command, if_json, out, say, without_json
+from cluster.cli.output import Reason, changing, command, if_json, out, say, suggest, without_json
 from cluster.cli.target_options import global_target
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.config import is_host, load
@@ -147,7 +147,9 @@ def rotate(
     lacking = list(answer.nodes_lacking)
     if_json(row_of(answer))
     until = answer.clients_until_ms
-    say("the secrets are replaced; " + (f"existing context files stay valid until {moment(until)} UTC" if until else NEW_FILES))
+    suggest(
+        "the secrets are replaced; " + (f"existing context files stay valid until {moment(until)} UTC" if until else NEW_FILES)
+    )
     say_lacking(lacking)
     return Exit.NO if lacking else Exit.DONE
 

@@ -8,6 +8,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, command, if_json, out, say, state, table, wants_json
+from cluster.cli.selection import with_selection
 from cluster.cli.shards.commands import tell_lost_quorums
 from cluster.errors import NotLeader
 from cluster.foundation.command_errors import CommandFailed, Exit
@@ -71,6 +72,9 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
         ) from error
 
     row = row_of(answer)
+    row["standstill"] = with_selection(row["standstill"])
+    for each in row["shards"]:
+        each["why"] = with_selection(each["why"])
     if_json(row)
     _print(row, shard)
 

@@ -8,6 +8,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster, run
 from cluster.cli.output import changing, if_json, say
+from cluster.cli.selection import with_selection
 from cluster.foundation.config import REPLICATION_FACTORS
 from cluster.tools.admin import replication
 
@@ -39,11 +40,13 @@ def replicate(cluster: Cluster, factor: Factor) -> None:
     Example: moot shards replicate 3
     """
     row = run(replication.replicate(cluster.routes, factor))
+    if progress := row["progress"]:
+        progress["next"] = with_selection(progress["next"])
     if_json(row)
     if row["changed"]:
         say(f"raised the replication factor from {row['previous']} to {factor}")
     else:
         say(f"the replication factor is already {factor}")
-    if progress := row["progress"]:
+    if progress:
         style = "yellow" if progress["severity"] == "warning" else ""
         say(progress["text"], style, hint=progress["next"])

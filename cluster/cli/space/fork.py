@@ -20,6 +20,7 @@ import typer
 from cluster.cli.cluster_calls import Cluster, open_client, run
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left
 from cluster.cli.output import changing, err, if_json, progress, say, styled
+from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
 from cluster.client import Client
 from cluster.documents.deploy.bundle import code_hash
@@ -160,7 +161,7 @@ async def _create_target_space(past: Client, present: Client, name: str, to: str
             )
 
     if problem := await restamp(present.admin, to, bundles.values()):
-        err.print(problem, style="yellow", soft_wrap=True)
+        err.print(with_selection(problem), style="yellow", soft_wrap=True)
     return frozenset(wanted)
 
 

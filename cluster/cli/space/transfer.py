@@ -14,6 +14,7 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
+from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
 from cluster.errors import Applied, ClusterError, RejectedError, Unavailable
@@ -48,7 +49,7 @@ def _report(space: str) -> tuple[Report, list[dict[str, Any]]]:
         if len(listed) < LISTED_MAX:
             listed.append(problem._asdict())
 
-    return Report(on_problem, on_note=warn), listed
+    return Report(on_problem, on_note=lambda text: warn(with_selection(text))), listed
 
 
 def _zone(name: str) -> zoneinfo.ZoneInfo | None:

@@ -123,7 +123,7 @@ async def test_a_change_waits_for_an_election(
 
 
 @pytest.mark.parametrize(
-    ("uncovered", "remedy"), [(False, "repair what moot status reports"), (True, "moot shards retired give-up 3 --node n2")]
+    ("uncovered", "remedy"), [(False, "repair what `moot status` reports"), (True, "moot shards retired give-up 3 --node n2")]
 )
 async def test_decommission_names_the_retired_copies_that_it_waits_for(tmp_path: Path, uncovered: bool, remedy: str) -> None:
     async with scripted("n1", "n2") as (n1, n2):

@@ -183,7 +183,7 @@ async def test_an_interrupted_move_explains_how_to_continue(node: ScriptedNode, 
     moving.send_signal(signal.SIGINT)
     _, said = await asyncio.wait_for(moving.communicate(), 30)
     assert moving.returncode == Exit.INTERRUPTED
-    assert "moot shards show 3" in said.decode()
+    assert f"moot --address {node.address} shards show 3" in said.decode()
     assert "Traceback" not in said.decode()
 
 

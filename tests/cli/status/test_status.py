@@ -38,6 +38,18 @@ def said(node: ScriptedNode, method: str) -> dict[str, Any]:
     return answer
 
 
+async def test_a_remedy_selects_the_cluster_and_is_never_wrapped(tmp_path: Path) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes)
+        nodes[0].answers["ListSpaces"] = [{"exposures": [{"space": "board", "what": "old"}]}]
+        command = ("--address", nodes[0].address, "status")
+        data = (await asyncio.to_thread(called, *command, "--json", cwd=tmp_path)).json
+        narrow = await asyncio.to_thread(called, *command, cwd=tmp_path, COLUMNS="40")
+    (remedy,) = [each["next"] for each in data["findings"] if each["about"] == "privacy"]
+    assert remedy.endswith(f"moot --address {nodes[0].address} node finish-upgrade")
+    assert remedy in narrow.out
+
+
 @pytest.mark.parametrize(
     ("second", "remedy"), [("two", "moot node finish-upgrade"), ("it must be deployed again: why", "moot space deploy board")]
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.cli.tables import visible
+from cluster.foundation.humanize import visible
 from cluster.tools.status.latency_attribution import long_work, slow_answers, slowness_row
 from cluster.v1 import admin_pb2
 
