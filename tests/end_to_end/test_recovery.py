@@ -83,7 +83,7 @@ async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_
             planned = await run_moot(live, "shards", "recover", *LOST, "--dry-run")
             assert (planned.code, planned.json["done"]) == (Exit.DONE, False)
             began_s = int(time.time())
-            done = await run_moot(live, "shards", "recover", "--unsafe", *LOST, "--archive", str(archive))
+            done = await run_moot(live, "shards", "recover", "--unsafe", *LOST, "--consent", planned.json["digest"])
             assert done.code == Exit.DONE, done.out
             assert {each["shard"]: each["source"] for each in done.json["shards"]} == dict.fromkeys(range(4), "n1")
             for key in keys:  # the client continues its old session

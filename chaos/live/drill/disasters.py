@@ -147,8 +147,7 @@ async def majority(scene: DrillContext) -> float:
 
     await scene.until_status("the majority is lost", is_noticed)
     await scene.show_status()
-    recover = f"{pattern} --archive {shlex.quote(str(scene.archive))}"
-    await scene.terminal.repair(f"{recover} --dry-run", f"{recover} --unsafe --reason drill")
+    await scene.terminal.repair(f"{pattern} --dry-run", f"{pattern} --unsafe --reason drill")
     return safe_s
 
 

@@ -182,8 +182,8 @@ async def _follow_first_remedy(stage: EpisodeContext, status: Status, machines: 
             if blockers := (await _admin(stage, "ChangeStanding", **request)).blockers:
                 raise Violation(CHECKER, f"the first remedy is blocked, because {blockers[0].why}: {remedy}")
             return False
-        if found := re.search(r"moot shards recover --lost (\S+)( --archive)?", remedy):
-            if found[2]:
+        if found := re.search(r"moot shards recover --lost (\S+)", remedy):
+            if status["archive"] and not all(row["ended"] for row in status["archive"]["nodes"]):
                 stage.use_archive()
             if error := await stage.try_recovery(*map(NodeId, found[1].split(","))):
                 raise Violation(CHECKER, f"the first remedy fails, because {error.message}: {remedy}")

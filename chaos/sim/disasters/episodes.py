@@ -78,7 +78,7 @@ SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
 class Episode:
     """A scripted disaster, and the cluster configuration that it needs.
 
-    uses_archive: whether the operator passes `--archive` to a recovery.
+    uses_archive: whether recoveries use the archive. If not, the operator passes `--without-archive`.
     quiet: whether the random workload must be disabled.
     extra_ms: how much longer than usual the script may take.
     truncates: whether the script waits for a log to be truncated, which requires checkpoints.

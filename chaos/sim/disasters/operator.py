@@ -73,7 +73,7 @@ class DisasterOperator:
         self._source = world.streams.named("disasters/operator")
         self._lacks_copies = False
         self._refused_bucket: Bucket | None = None
-        """The bucket that a recovery rejected, with the advice to omit `--archive`."""
+        """The bucket that a recovery rejected, with the advice to pass `--without-archive`."""
         self._restarted_for: set[str] = set()
         """The errors whose advice to restart a node was followed. If one recurs, the operator gives up that node's copy."""
         self.present = True
@@ -157,12 +157,12 @@ class DisasterOperator:
         return True
 
     async def _recover_shard(self, shard: str) -> bool:
-        """Recover a shard although no node is lost, without `--archive` if the command rejects that."""
+        """Recover a shard although no node is lost, with `--without-archive` if the command rejects that."""
         only = frozenset({ShardId(int(shard))})
         try:
             return await self.recover_anyway("", only)
         except InvalidRequest as error:
-            if "omit --archive" not in error.message:
+            if "--without-archive" not in error.message:
                 raise
         refused, self._refused_bucket = self._refused_bucket, self._world.stores.bucket
         try:
@@ -223,7 +223,7 @@ class DisasterOperator:
                 raise
             plan = None
         if plan is None or (plan.dead and work.archives and not uses_archive):
-            self._lacks_copies = True  # the command recommends --archive
+            self._lacks_copies = True  # the command recommends the archive
             return await self.recover(names, only, skip=skip)
         if plan.done:
             return False

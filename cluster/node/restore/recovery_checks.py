@@ -22,7 +22,7 @@ from cluster.shard.archive.names import code_name
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery
 
-_WITHOUT_ARCHIVE = "recover without --archive to keep only the survivors' data"
+_WITHOUT_ARCHIVE = "pass --without-archive to keep only the survivors' data"
 
 
 def loads_of(source: ArchiveSource, plan: RecoveryPlan) -> list[Load]:

@@ -17,11 +17,12 @@ from cluster.node.restore.catalog.dependencies import Load, MissingObjects
 from cluster.node.restore.catalog.fallback import bases_to_exclude
 from cluster.node.restore.catalog.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.node.restore.catalog.provenance import Provenance
+from cluster.node.restore.catalog.replayed import Erasure
 from cluster.node.restore.catalog.source import Base, LogSegment, RestoreSource
 from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
 from cluster.node.restore.catalog.unreadable import UnreadableObject, hiding_objects, later_bases
 from cluster.node.restore.planning.consistency import restored_ms_at
-from cluster.node.restore.planning.erased import erased_key_hashes, lost_erasures
+from cluster.node.restore.planning.erased import erased_key_hashes, logged_erasures, lost_erasures
 from cluster.node.restore.planning.sources import NEVER, ArchivedRanges
 from cluster.node.restore.planning.stale import StaleCopies, last_owned
 from cluster.raft.messages import Run
@@ -269,7 +270,7 @@ class ArchiveSource:
         inside = [each for each in self.histories if each.shard == order.shard or order.start < each.start < order.end]
         for shard in sorted({each.shard for each in inside if each.time_ms > until_ms(each.timeline)}):
             has = f"shard {shard} has newer commands in a timeline with a lower number, as after a recovery with a wrong clock"
-            order = order.abandoning(shard, f"{has}: they are lost, unless a survivor has them and you omit --archive")
+            order = order.abandoning(shard, f"{has}: they are lost, unless a survivor has them and you pass --without-archive")
         return order
 
     def _proven_timeline(self, order: ShardRecovery) -> int:
@@ -303,6 +304,21 @@ class ArchiveSource:
             return list(lost_erasures(self.archive, self._catalog.timelines, is_kept))
         except ArchiveDamaged:  # a corrupt marker must not block a recovery, and its name suffices for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
+
+    def repeatable_erasures(self, plan: RecoveryPlan, lost: Iterable[ErasureMarkerName]) -> dict[ErasureMarkerName, Erasure]:
+        """Return those of the lost erasures whose documents the log names, and the plan certainly keeps in an earlier state.
+
+        In any other state, the key may belong to a document that was created afterward.
+        """
+        logged = logged_erasures(self._catalog.timelines)
+        orders = [each for each in plan.shards if each.origin is not Origin.NOTHING and not each.halted_at]
+
+        def follows_source(note: ErasureMarkerName) -> bool:
+            at = key_hash(*logged[note].document)
+            ends = [max(each.kept, (each.from_timeline, each.saved)) for each in orders if each.start <= at < each.end]
+            return any(end < (note.timeline, note.entry) for end in ends)
+
+        return {note: logged[note] for note in sorted(lost) if note in logged and follows_source(note)}
 
     def inherited_isolations(self, shard: ShardId, source: RestoreSource) -> list[Isolation]:
         """See `Catalog.inherited_isolations`."""

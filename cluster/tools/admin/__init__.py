@@ -3,6 +3,7 @@
 recovery.py           the procedure behind `moot shards recover`
 recovery_messages.py  converts between the types of a recovery and admin.proto
 recovery_safety.py    has the survivors save safety copies first
+recovery_erasures.py  repeats the erasures that a recovery has lost
 lost_hosts.py         resolves the host labels in `moot shards recover --lost`
 isolation.py          isolates a command that has halted a shard: `moot shards isolate`
 restore_code.py       the procedure behind `moot space restore-code`

@@ -53,8 +53,8 @@ def recovery_advice(missing: Sequence[str]) -> str:
     """Describe an operator's options for missing nodes, and their consequences."""
     names = ", ".join(missing)
     return (
-        f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had, "
-        f"adding --archive if the nodes have one: {moot('shards recover', lost=','.join(missing), dry_run=True)}"
+        f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had: "
+        f"{moot('shards recover', lost=','.join(missing), dry_run=True)}"
     )
 
 

@@ -107,7 +107,7 @@ NEXT_STEPS: Final = {
     "RELEASE_MISMATCH": "upgrade the older nodes; `moot nodes` shows the release of each node",
     "LOG_LOST": "the shard's leader replaces the replica automatically; `moot shards list --halted` shows the progress",
     "ARCHIVE_DAMAGED": "`moot backup verify STORE` lists all problems",
-    "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, which can still be restored",
+    "FOREIGN_ARCHIVE": "repeat the command with --without-archive; keep the archive, which can still be restored",
     "STORAGE_DAMAGED": "keep the data directory for repair; the other nodes have all acknowledged writes",
     "LEADER_OUT_OF_REACH": "retry on one of `gateways`",
     "STALE_CONFIGURATION": "read the shard's configuration again before you retry",

@@ -20,7 +20,7 @@ _BLOCKING: Final = _AT_COMMAND | {"damaged", "diverged"}
 """The kinds of halt whose usual remedy depends on other replicas."""
 
 
-def blocked_remedies(data: Row, archive_options: Row | None = None) -> Iterator[tuple[int, str]]:
+def blocked_remedies(data: Row) -> Iterator[tuple[int, str]]:
     """Yield each blocked shard in the output of `moot status --json`, with its next step."""
     down = sorted(row["node_id"] for row in data["nodes"] if row["state"] != "alive")
     alive = frozenset(row["node_id"] for row in data["nodes"]).difference(down)
@@ -30,7 +30,7 @@ def blocked_remedies(data: Row, archive_options: Row | None = None) -> Iterator[
         kinds.setdefault(row["shard"], {})[row["node_id"]] = row.get("kind", "")
     for row in data.get("replica_logs", ()):
         logs.setdefault(row["shard"], {})[row["node_id"]] = row
-    recover = partial(_recovery_without, down=down, archive_options=archive_options or {})
+    recover = partial(_recovery_without, down=down)
     for shard in sorted(kinds.keys() & logs.keys()):
         if remedy := _remedy(kinds[shard], logs[shard], alive, recover):
             yield shard, f"start {','.join(down)}; if that is impossible, {remedy}" if down else remedy
@@ -82,8 +82,8 @@ def _remedy(
     return recover(stopped) if stopped else ""
 
 
-def _recovery_without(stopped: Sequence[NodeId], down: Sequence[NodeId], archive_options: Row) -> str:
-    command = recovery_command(archive_options, lost=[*stopped, *down])
+def _recovery_without(stopped: Sequence[NodeId], down: Sequence[NodeId]) -> str:
+    command = recovery_command(lost=[*stopped, *down])
     # Only a running node can report the data of other shards that would be lost with it.
     return (
         f"run `{command}`, whose error names any shards that would lose data; to accept that, "

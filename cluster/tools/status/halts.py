@@ -34,12 +34,12 @@ REMEDIES: Final = {
 }
 
 
-def recovery_command(archive_options: Row, *, lost: Iterable[str] = (), shard: int | None = None) -> str:
+def recovery_command(*, lost: Iterable[str] = (), shard: int | None = None) -> str:
     """Return the command that previews the recovery of one shard, or from the loss of nodes."""
-    return moot("shards recover", lost=",".join(sorted(lost)) or None, shard=shard, **archive_options, dry_run=True)
+    return moot("shards recover", lost=",".join(sorted(lost)) or None, shard=shard, dry_run=True)
 
 
-def remedy_of(row: Row, archive_options: Row | None = None) -> str:
+def remedy_of(row: Row) -> str:
     """Return the next step for a row of `halted`."""
     shard = row["shard"]
     command = (shard, row.get("raft_index"), row.get("offset"))
@@ -47,7 +47,7 @@ def remedy_of(row: Row, archive_options: Row | None = None) -> str:
         node_id=row["node_id"],
         isolation=moot("shards isolate", *command, reason="TEXT", unsafe=row["kind"] == "parked"),
         replacement=moot("shards move", shard, from_=row["node_id"], to="NODE"),
-        recovery=recovery_command(archive_options or {}, shard=shard),
+        recovery=recovery_command(shard=shard),
     )
 
 

@@ -42,7 +42,6 @@ class ClusterModel:
     unavailable: the shards that cannot be relied on to accept commands: all of the above, those whose leader is replaying its
     log, and those whose live voters have all halted.
     tolerance: the effect of further failures. It counts only replicas that work.
-    archive_options: the options with which a command reads the cluster's archive; empty if there is none that it could use.
     """
 
     def __init__(self, data: Row) -> None:
@@ -54,7 +53,6 @@ class ClusterModel:
         self.full = frozenset(node for node in self.alive - self.silent if _is_full(self.nodes[node]))
         self.without_directory = frozenset(node for node, row in self.nodes.items() if row.get("data_directory_missing"))
         self.blocked_links: list[Row] = data.get("blocked_links", [])
-        self.archive_options = _archive_options(data["archive"])
 
         self.voters = dict(_voters(data.get("voter_sets", ()))) if self.nodes else {}
         self.without_quorum = {*data["shards_without_quorum"], *Tolerance(self.voters.items(), self.alive).stopped}
@@ -62,7 +60,7 @@ class ClusterModel:
         self.missing = self.down.union(data["voters_missing"], stopped_voters - self.alive)
         starved = Tolerance(self.voters.items(), self.alive - self.full).stopped
         self.without_space = {*starved, *data.get("shards_led_without_space", ())} - self.without_quorum
-        self.blocked = dict(blocked_remedies(data, self.archive_options))
+        self.blocked = dict(blocked_remedies(data))
         self.unmapped = {row["shard"] for row in data["halted"]} - self.voters.keys() if self.voters else set()
         self.leaderless = self.unmapped.union(data["shards_leaderless"]) - self.without_quorum - self.blocked.keys()
         replaying = [row["shard"] for row in data.get("replicas_replaying", ()) if row["leads"]]
@@ -222,19 +220,6 @@ def _by_shard(replicas: Iterable[tuple[ShardId, NodeId]]) -> dict[ShardId, set[N
     for shard, node in replicas:
         found.setdefault(shard, set()).add(node)
     return found
-
-
-def _archive_options(archive: Row | None) -> Row:
-    """Return the options for the archive. A node that has stopped archiving may have found that it is not this cluster's."""
-    rows = [row for row in archive["nodes"] if not row["ended"]] if archive else []
-    if not rows:
-        return {}
-    row = max(rows, key=lambda each: bool(each["location"]))
-    return {
-        "archive": row["location"] or "STORE",
-        "key_file": row["key_file"] or None,
-        "machine_credentials": row["machine_credentials"],
-    }
 
 
 def find_cut_off(links: list[Row]) -> set[NodeId]:

@@ -80,7 +80,7 @@ def for_leaderless(model: ClusterModel, shards: Set[int]) -> str:
         if model.down:
             steps = f"start the nodes that are down; if they are permanently lost: {_recovery_without(model, model.down)}"
         else:
-            steps = f"copy the data directories, then: {recovery_command(model.archive_options, shard=min(lost_logs))}"
+            steps = f"copy the data directories, then: {recovery_command(shard=min(lost_logs))}"
         rest = f"if none succeeds, lost logs have left {numbers(sorted(lost_logs))} without a quorum: {steps}"
     elif model.down:
         rest = (
@@ -100,7 +100,7 @@ def for_halt(model: ClusterModel, row: Row) -> str:
         return ""
     if row["kind"] == "stalled" and not (model.down or model.silent):
         return f"wait; if this persists, see the log of {row['node_id']}"
-    remedy = remedy_of(row, model.archive_options)
+    remedy = remedy_of(row)
     return _unless_final(model, remedy) if row["kind"] == "only_voter" else remedy
 
 
@@ -109,7 +109,7 @@ def _recovery_without(model: ClusterModel, lost: Iterable[NodeId]) -> str:
     first = f"free up disk space on {', '.join(sorted(model.full))}, then " if model.full else ""
     if model.system_halts("system"):
         first += "end the halt of shard 0, then "
-    return first + recovery_command(model.archive_options, lost=lost)
+    return first + recovery_command(lost=lost)
 
 
 def _unless_final(model: ClusterModel, remedy: str) -> str:

@@ -9,12 +9,17 @@ from typing import Any
 
 import pytest
 
-from cluster.cli.archive_options import ArchiveLocation
 from cluster.cli.shards import recover
-from cluster.cli.shards.recover import _archive_of
-from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.cli.shards.recovery_archive import ArchiveSettings, configured_archive
+from cluster.errors import Applied, Unavailable, UnknownDocument
+from cluster.foundation.command_errors import CommandFailed, Exit
+from cluster.ids import DocumentId
+from cluster.node.restore.catalog.replayed import Erasure
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.map.hashing import HASH_SPACE
+from cluster.tools.admin.recovery import Recovery
 from cluster.tools.local.local_cluster import LocalCluster
+from cluster.v1.admin_pb2 import ArchiveProgress
 from tests.cli.printed_rows import rows_in
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
@@ -51,17 +56,19 @@ async def test_a_local_cluster_forgets_the_nodes_that_a_recovery_removed(
     assert (status.code, status.json["findings"]) == (Exit.DONE, [])
 
 
-@pytest.mark.parametrize(("barred", "refused"), [(["n2"], True), ([], False)])
-async def test_only_a_repeated_recovery_prompts_in_a_terminal(
-    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, barred: list[str], refused: bool
+@pytest.mark.parametrize("barred", [["n2"], []])
+@pytest.mark.parametrize(("answer", "refused"), [("n", True), ("y", False)])
+async def test_in_a_terminal_a_recovery_asks_about_its_plan(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, barred: list[str], answer: str, refused: bool
 ) -> None:
     carried_out = []
     monkeypatch.setattr(recover, "in_terminal", lambda: True)
+    monkeypatch.setattr("cluster.cli.consent.in_terminal", lambda: True)
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     node.answers["GetStatus"] = [{"node_id": "n1"}]
     node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "barred": barred, "replicas": [replica]})
-    done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin="n\n")
+    done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path, stdin=f"{answer}\n")
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
     assert "keeps entries to" in done.out
     assert "1 | 00000000-ffffffff | n1 n2(lost) | n1 | its replica | 3" in rows_in(done.out)
@@ -77,6 +84,7 @@ async def test_only_a_plan_for_shard_0_warns_of_an_earlier_retention(
     node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": replicas})
     done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path)
     assert (done.code, "retention" in done.out) == (Exit.DONE, shard == 0), done.err
+    assert ("revocations" in done.out) == (shard == 0)
 
 
 @pytest.mark.parametrize(("agreed", "flags", "refused"), [(4, (), True), (4, ("--accept-less",), False), (3, (), False)])
@@ -98,13 +106,14 @@ async def test_in_a_terminal_a_repeated_recovery_without_lost_nodes_asks_before_
 ) -> None:
     monkeypatch.setattr(recover, "_carry_out", lambda work, plan, reason: plan)
     monkeypatch.setattr(recover, "in_terminal", lambda: True)
+    monkeypatch.setattr("cluster.cli.consent.in_terminal", lambda: True)
     monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
     replica = {"shard_id": 1, "voters": ["n1"], "last_index": 3, "detached": True}
     survey = {"node_id": "n1", "replicas": [replica], "agreed": [{"shard_id": 1, "last_index": 4}]}
     node.answers |= {"GetStatus": [{"node_id": "n1"}], "SurveyReplicas": surveyed(survey)}
     command = ("shards", "recover", "--unsafe", "--shard", "1", "--reason", "a corrupt log", "--address", node.address)
     done = await asyncio.to_thread(called, *command, cwd=tmp_path)
-    assert (done.code, "cancelled" in done.err) == (Exit.REFUSED, True), done.err
+    assert (done.code, "declined" in done.err) == (Exit.REFUSED, True), done.err
 
 
 @pytest.mark.parametrize("flags", [(), ("--give-up",)])
@@ -155,12 +164,6 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     assert "later entries are lost" in done.err
 
 
-def test_an_archive_of_another_cluster_is_not_used(tmp_path: Path) -> None:
-    (tmp_path / ("0" * 32)).mkdir()
-    with pytest.raises(WrongUsage, match="no archive of this cluster"):
-        _archive_of(ArchiveLocation(str(tmp_path), False, ""), lambda: None, "1" * 32)
-
-
 @pytest.fixture
 async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ScriptedNode]]:
     """Two survivors of a shard without a quorum. A plan that passes the CLI's checks succeeds without being executed."""
@@ -194,9 +197,77 @@ async def test_a_newer_copy_of_a_recovered_shard_must_be_forfeited(
     assert (done.code, "shard 1 is already recovered, but n3" in done.out + done.err) == (code, bool(late)), done.err
 
 
-async def test_the_archive_is_suggested_if_any_survivor_has_one(pair: list[ScriptedNode], tmp_path: Path) -> None:
-    pair[1].answers["GetStatus"][0]["archive"] = {"lag_ms": 1}
-    assert "--archive STORE" in (await typed(pair[0], tmp_path, *RECOVER)).err
+@pytest.mark.parametrize(
+    ("first", "second", "cause"),
+    [
+        (None, {}, "only an operator"),
+        (None, {"location": "missing"}, "missing"),
+        (None, {"location": "."}, "no archive of this cluster"),
+        (None, {"location": ".", "key_file": "absent.key"}, "absent.key"),
+        ({"location": "a"}, {"location": "b"}, "different locations: a, b"),
+    ],
+)
+async def test_an_archive_that_cannot_be_read_must_be_given_up(pair, tmp_path, first, second, cause) -> None:
+    (tmp_path / ("0" * 32)).mkdir()
+    for node, archive in zip(pair, (first, second), strict=True):
+        node.answers["GetStatus"][0]["archive"] = archive
+    refused = await typed(pair[0], tmp_path, *RECOVER, "--give-up", "--skip-unreadable")
+    assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "ARCHIVE_UNREADABLE")
+    assert cause in refused.json["error"]["message"]
+
+    done = await typed(pair[0], tmp_path, *RECOVER, "--without-archive")
+    assert (done.code, "gives them up" in done.err) == (Exit.DONE, True)
+
+
+async def test_the_archive_of_a_survivor_that_responds_late_is_not_ignored(pair, tmp_path) -> None:
+    (status,) = pair[1].answers["GetStatus"]
+    pair[1].answers["GetStatus"] = [Unavailable("busy"), status | {"archive": {"location": "."}}]
+    assert (await typed(pair[0], tmp_path, *RECOVER)).json["error"]["reason"] == "ARCHIVE_UNREADABLE"
+
+
+async def test_a_recovery_opens_the_archive_of_the_survivors(pair, tmp_path, monkeypatch) -> None:
+    def report(archive, *_):
+        raise CommandFailed(f"read the archive of {archive.cluster}")
+
+    monkeypatch.setattr("cluster.tools.admin.recovery.ArchiveSource", report)
+    (tmp_path / "store" / ("1" * 32)).mkdir(parents=True)
+    for node in pair:
+        node.answers["GetStatus"][0] |= {"cluster_id": "1" * 32, "archive": {"location": str(tmp_path / "store")}}
+    assert (await typed(pair[0], tmp_path, *RECOVER)).json["error"]["message"] == f"read the archive of {'1' * 32}"
+
+
+def test_the_options_override_the_settings_of_the_survivors() -> None:
+    archives = [ArchiveProgress(location="/store", key_file="/theirs", machine_credentials=True)]
+    assert configured_archive(archives, ArchiveSettings("", "", False)) == ("/store", "/theirs", True)
+    assert configured_archive(archives, ArchiveSettings("", "mine", False)) == ("/store", "mine", True)
+
+
+async def test_a_recovery_executes_only_the_plan_that_was_previewed(pair, tmp_path) -> None:
+    digest = (await typed(pair[0], tmp_path, *RECOVER, "--dry-run")).json["digest"]
+    assert (await typed(pair[0], tmp_path, *RECOVER, "--consent", digest)).code == Exit.DONE
+    for node in pair:
+        node.answers["SurveyReplicas"][0]["replicas"][0]["last_index"] = 2
+    refused = await typed(pair[0], tmp_path, *RECOVER, "--consent", digest)
+    assert (refused.code, refused.json["error"]["reason"]) == (Exit.REFUSED, "CONSENT_REQUIRED")
+
+
+@pytest.mark.parametrize("last", [{}, Unavailable("no leader")])
+async def test_lost_erasures_are_repeated_or_named(node: ScriptedNode, tmp_path, monkeypatch, last) -> None:
+    async def carry_out(work, plan, *_):
+        erasures = [Erasure(index, 0, DocumentId("chat", key), key == "d") for index, key in enumerate("abcd")]
+        work.repeatable_erasures = {ErasureMarkerName(1, 0, each.entry, 0): each for each in erasures}
+        return plan
+
+    monkeypatch.setattr(Recovery, "carry_out", carry_out)
+    replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
+    node.answers["GetStatus"] = [{"node_id": "n1"}]
+    node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]})
+    node.answers["EraseDocument"] = [{}, UnknownDocument("lost"), Unavailable("not archived", applied=Applied.YES), last]
+    done = await typed(node, tmp_path, *RECOVER)
+    erased = [(each["document"]["key"], each["history"]) for each in node.asked("EraseDocument")]
+    assert erased == [("a", False), ("b", False), ("c", False), ("d", True)]
+    assert done.code == (Exit.NO if last else Exit.DONE)
+    assert ("not erased: the history of chat/d" in done.out) == bool(last)
 
 
 async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:

@@ -235,6 +235,22 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     assert lost() == [PARENT]
 
 
+def test_a_recovery_repeats_the_erasures_that_follow_a_gap_in_the_archive() -> None:
+    cluster = Cluster()
+    cluster.erase(LOW)
+    cluster.isolate("n1")
+    before = cluster.last()
+    cluster.add(8, LOW)
+    gap = cluster.last()
+    cluster.erase(HIGH, history=False)
+    lose_nodes(cluster.world, "n2", "n3")
+    cluster.drop(lambda part: part.shard == PARENT and before < part.last <= gap)
+
+    work = command(cluster.world, "n2", "n3", store=cluster.store)
+    run_command(work.plan(), cluster.world.run)
+    assert [each.subject for each in work.repeatable_erasures.values()] == [f"tally/{HIGH}"]
+
+
 def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
     cluster = Cluster(nodes=4)
     lost = [name for name, node in cluster.world.nodes.items() if PARENT in node.core.replicas]

@@ -231,7 +231,7 @@ REJECTED = {
         [node("a", replica(voters=("a",), **STOPPED), holders={0: ("a",)})],
         {"lost": (), "only": [1], "archived": [history()]},
         errors.InvalidRequest,
-        "omit --archive",
+        "--without-archive",
     ),
 }
 

@@ -63,7 +63,7 @@ def test_the_verdict_the_table_and_the_remedies_agree_in_every_combination_of_fa
         assert not (found and found[0]["consequence"]), faults
         absent = faults.count("dead") + faults.count("silent")
         assert ("decommission" in advice(status)) == (absent == 1 and "full" not in faults), faults
-        assert ("--archive s3://b/moot --dry-run" in advice(status)) == (faults.count("dead") > 1), faults
+        assert ("shards recover --lost" in advice(status)) == (faults.count("dead") > 1), faults
         assert not {"lagging", "copies"} & {each["about"] for each in found}, faults
 
 
@@ -140,19 +140,6 @@ def test_copies_on_one_machine_are_healthy_but_no_protection_against_its_loss(ho
     status = status_of(["", "", ""], hosts)
     assert (status["settled"], status["tolerance"]) == (True, f"survives 1 more failure{exception}")
     assert [each["about"] for each in status["findings"]] == topics
-
-
-@pytest.mark.parametrize(
-    ("settings", "options"),
-    [
-        ({"location": ""}, " --archive STORE"),
-        ({"location": "/my disk", "key_file": "/k"}, " --archive '/my disk' --key-file /k"),
-        ({"machine_credentials": True}, " --archive s3://b/moot --machine-credentials"),
-        ({"ended": "it has commands that are missing from this cluster"}, ""),
-    ],
-)
-def test_the_recovery_has_the_options_that_open_the_archive(settings, options):
-    assert f"recover --lost n2,n3{options} --dry-run" in advice(status_of(["", "dead", "dead"], archive=ARCHIVE | settings))
 
 
 def test_a_shard_without_a_current_base_may_still_be_restorable():

@@ -21,7 +21,7 @@ from cluster.shard.archive.names import IDENTITY, LOGS, node_name, parse_log_nam
 from cluster.shard.archive.objects import unseal
 from cluster.shard.recovery.surveys import SurvivingReplica
 
-_WAY_ON = "Check the archive's address, or recover from the survivors alone by omitting --archive"
+_WAY_ON = "Check the archive's address, or recover from the survivors alone with --without-archive"
 
 
 def check_objections(objections: Mapping[str, str]) -> None:
@@ -29,7 +29,7 @@ def check_objections(objections: Mapping[str, str]) -> None:
     if objections:
         node, why = min(objections.items())
         raise ForeignArchive(
-            f"{node} has stopped writing to its archive ({why}). Recover from the survivors alone by omitting --archive. If "
+            f"{node} has stopped writing to its archive ({why}). Recover from the survivors alone with --without-archive. If "
             f"{node} uses a different archive than the one you passed, configure that one on {node} and restart it",
             node=node,
         )

@@ -376,7 +376,7 @@ def test_without_a_lost_node_no_shard_is_copied_from_a_retired_copy_of_its_paren
 @pytest.mark.parametrize("archived", [(), WHOLE_IN_ARCHIVE])
 def test_without_a_lost_node_the_error_for_corrupt_copies_names_the_node_to_stop(archived):
     corrupt = replace(lost_log(1, 0, ()), unwell="checksum mismatch", reserve=True)
-    with pytest.raises(NothingSurvives, match=r"stop n2 and run: moot shards recover --lost n2 .* Add --archive"):
+    with pytest.raises(NothingSurvives, match=r"stop n2 and run: moot shards recover --lost n2 .* Use the archive"):
         plan_without_lost(1, archived, n2=[corrupt])
 
 

@@ -84,7 +84,7 @@ def test_a_recovery_does_not_trade_the_last_copy_of_a_document_for_an_unreadable
     lose_majority(offloaded)
     assert not any(each.caution for each in planned(offloaded)[1].shards)
     (pack,) = damage(offloaded, PACKS)
-    with pytest.raises(ArchiveDamaged, match=r"tally/a.*without --archive") as refused:
+    with pytest.raises(ArchiveDamaged, match=r"tally/a.*--without-archive") as refused:
         planned(offloaded)
     assert refused.value.details["object"] == pack
     del offloaded.objects[pack]
@@ -183,7 +183,7 @@ def test_a_recovery_needs_damaged_code_only_if_no_survivor_has_it() -> None:
     batch = Batch()
     batch.delete(Family.BUNDLES, bytes.fromhex(name.removeprefix(CODE)))
     world.nodes["n1"].engine.write(batch)
-    with pytest.raises(ArchiveDamaged, match=r"no survivor has this code.*without --archive"):
+    with pytest.raises(ArchiveDamaged, match=r"no survivor has this code.*--without-archive"):
         planned(store, skip_unreadable=True)
 
 

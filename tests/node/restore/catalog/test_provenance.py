@@ -29,7 +29,7 @@ def lose_majority(world: World, survivor: str = "n1", *, restart: bool = False) 
 
 def check_refused(store: Store, lost: list[str], why: str) -> None:
     """The recovery is refused, and the one that the error recommends keeps the survivor's state."""
-    with pytest.raises(ForeignArchive, match=f"{why}.*omitting --archive"):
+    with pytest.raises(ForeignArchive, match=f"{why}.*--without-archive"):
         run_command(command(store.world, *lost, store=store).plan(), store.world.run)
     assert not any(each.archived for each in recover(store.world, *lost).shards)
 
