@@ -1,4 +1,4 @@
-"""Finds the handlers that pending alarms, asks and outgoing messages will call, because new code must not remove them.
+"""Finds the handlers that pending alarms, asks, messages and failed commands will call, because new code must not remove them.
 
 The search reads many checkpoints, so only a shard's leader runs it, and only for a deployment.
 
@@ -12,9 +12,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.execution.unattended import needed_handler
 from cluster.documents.handlers.alarms import waits_of
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
+from cluster.shard.model.failed_commands import FailedCommands
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.storage.keys import document_of, due_of
@@ -44,12 +46,16 @@ class HandlerScan(SpaceScan):
         if live is not None and isinstance(live.instance, DocumentInstance):
             if live.frozen:
                 return frozenset()
-            return live.instance.pending_handlers()
+            return live.instance.pending_handlers() | _needed_by(live.failed)
 
         record = decode_record(body)
         if record.frozen:
             return frozenset()
-        return waits_of(record.state).handlers
+        return waits_of(record.state).handlers | _needed_by(record.failed)
+
+
+def _needed_by(failed: FailedCommands) -> set[str]:
+    return {needed_handler(each.call) for each in failed.kept} - {""}
 
 
 def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:
@@ -58,7 +64,8 @@ def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:
     if len(due) == INDEXED_MAX:
         return None
     sending = cache.sending(b"", INDEXED_MAX - len(due))
-    if len(due) + len(sending) == INDEXED_MAX:
+    failing = cache.list_failing(b"", INDEXED_MAX - len(due) - len(sending))
+    if len(due) + len(sending) + len(failing) >= INDEXED_MAX:
         return None
-    names = [*(due_of(row)[1] for row in due), *map(document_of, sending), *cache.unsaved, *cache.busy]
+    names = [*(due_of(row)[1] for row in due), *map(document_of, [*sending, *failing]), *cache.unsaved, *cache.busy]
     return sorted({name[1] for name in names if name[0] == space})

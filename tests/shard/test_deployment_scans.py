@@ -1,5 +1,6 @@
 """Tests for the scans that find the fields and handlers which a deployment must not remove."""
 
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,7 @@ from cluster.shard import pending_handlers, removed_fields
 from cluster.shard.model.code.deployments import Plan
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind
+from cluster.shard.model.failed_commands import NO_FAILURES
 from cluster.shard.pending_handlers import HandlerScan
 from cluster.shard.removed_fields import FieldValueScan, holds
 from cluster.shard.storage.keys import checkpoint_name, due_name
@@ -111,13 +113,14 @@ def test_a_member_is_found_at_any_depth():
     assert [holds(value, "x", 0) for value in values] == [True] * 3 + [False] * 3
 
 
-@pytest.mark.parametrize(("alarms", "senders", "uses_indexes"), [(1, 2, True), (2, 2, False), (3, 2, False), (4, 0, False)])
+@pytest.mark.parametrize(("alarms", "senders", "uses_indexes"), [(1, 2, True), (2, 2, False), (3, 2, False), (5, 0, False)])
 def test_handlers_are_found_through_the_indexes_unless_those_are_too_long(alarms, senders, uses_indexes, monkeypatch):
     """Each stored document waits for the handler that is named like its key."""
-    monkeypatch.setattr(pending_handlers, "INDEXED_MAX", 4)
-    monkeypatch.setattr(pending_handlers, "decode_record", lambda body: SimpleNamespace(frozen=body == "frozen", state=body))
+    monkeypatch.setattr(pending_handlers, "INDEXED_MAX", 5)
+    record = partial(SimpleNamespace, failed=NO_FAILURES)
+    monkeypatch.setattr(pending_handlers, "decode_record", lambda body: record(frozen=body == "frozen", state=body))
     monkeypatch.setattr(pending_handlers, "waits_of", lambda state: SimpleNamespace(handlers=frozenset({state})))
-    keys = ["a", "due", "frozen", "other", "sends", "unsaved"]
+    keys = ["a", "due", "failed", "frozen", "other", "sends", "unsaved"]
     due = [due_name(5, DocumentId("shop", "due"))] * alarms
     sending = [checkpoint_name(DocumentId(*name)) for name in [("shop", "sends"), ("hall", "other")][:senders]]
     cache = SimpleNamespace(
@@ -125,6 +128,7 @@ def test_handlers_are_found_through_the_indexes_unless_those_are_too_long(alarms
         check_idle=lambda name: None,
         due=lambda after, until_ms, limit: due[:limit],
         sending=lambda after, limit: sending[:limit],
+        list_failing=lambda after, limit: [checkpoint_name(DocumentId("shop", "failed"))][:limit],
         unsaved=[DocumentId("shop", key) for key in ("unsaved", "never saved", "frozen", "a")],
         read_checkpoint=lambda name: name.key if name.key in keys else None,
         peek=lambda *name: None,
@@ -134,4 +138,4 @@ def test_handlers_are_found_through_the_indexes_unless_those_are_too_long(alarms
 
     scan = HandlerScan(cache, "shop", frozenset(keys), after="a")
     scan.advance(cache)
-    assert (scan.complete, scan.found) == (True, {"due", "sends", "unsaved"} | (set() if uses_indexes else {"other"}))
+    assert (scan.complete, scan.found) == (True, {"due", "failed", "sends", "unsaved"} | (set() if uses_indexes else {"other"}))

@@ -18,6 +18,7 @@ import msgspec
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.plans.journal import CLIENT, SPACE, number_of
+from cluster.documents.execution.unattended import UNKNOWN
 from cluster.foundation.session.operations import Reply
 from cluster.ids import LogIndex, NodeId, Principal, ShardId
 from cluster.shard.map.hashing import Interval, key_hash
@@ -98,6 +99,8 @@ class Journals(Checker):
         self.preserved_ms: dict[str, float] = {}
         """For each key, the time up to which acknowledged commands have a surviving copy. No consent covers their loss."""
         self._last_read: dict[str, list[str]] = {}
+        self._unknown: set[int] = set()
+        """The payments that their senders have kept for an operator, because their outcomes are unknown."""
 
     # -- replicas ----------------------------------------------------------------------------------------------------
 
@@ -122,6 +125,8 @@ class Journals(Checker):
         if live.instance is None or (key, live.epoch, live.index, live.chain) in self._checked:
             return
         self._checked.add((key, live.epoch, live.index, live.chain))
+        unknown = [each.call for each in live.failed.kept if each.call.kind == UNKNOWN]
+        self._unknown.update(msgspec.json.decode(call.arguments)["number"] for call in unknown)
         lines = msgspec.json.decode(live.instance.view(_VIEWER))["lines"]
         # An abort removes a runaway command from the middle of a history, but the later commands still run.
         runaways = {f"halt {number}" for number in self.world.runaways}
@@ -198,7 +203,7 @@ class Journals(Checker):
             paid, received, settled, refunded = (counts[kind, number] for kind in ("paid", "received", "settled", "refunded"))
             concluded = paid == 1 and received == settled and settled + refunded == 1
             # A document that is frozen after an isolation neither receives nor settles payments.
-            waits = frozen and paid == 1 and received <= 1 and not settled + refunded
+            waits = (frozen or number in self._unknown) and paid == 1 and received <= 1 and not settled + refunded
             if not (concluded or waits or self._began_ms[number] <= self._excused_ms):
                 counted = f"paid {paid}, received {received}, settled {settled}, refunded {refunded}"
                 return Violation("states", f"payment {number} is lost or duplicated: {counted}")

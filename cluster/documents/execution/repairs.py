@@ -51,6 +51,7 @@ class WholeState(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
     rewinds: whether the restore starts a new epoch, and puts back the rows of tables without a key. The leader sets it from log
     version 6 on. It is part of the command because histories do not record log versions.
     alarms: whether the state's alarms replace those of the document, from log version 8 on.
+    position: with `alarms`, where the document itself had the state, from log version 9 on. Its earlier failures stay.
     """
 
     code: str
@@ -58,6 +59,7 @@ class WholeState(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
     kept: tuple[str, ...]
     rewinds: bool = False
     alarms: bool = False
+    position: tuple[int, int] | None = None
 
 
 class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -23,15 +23,14 @@ from cluster.documents.runtime import (
     ALARM_CHANNEL,
     ANSWER_CHANNEL,
     CONNECT_CHANNEL,
+    LOST,
     SENT_CHANNEL,
     Call,
     Code,
     Invocation,
     Outcome,
 )
-
-if TYPE_CHECKING:
-    pass
+from cluster.documents.stored_formats.rules import UNKNOWN_OUTCOMES
 
 _ENDS_UNDO: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
 _IGNORES_RESULT: Final = Channel(SENT_CHANNEL, do_nothing, (), None)
@@ -123,18 +122,24 @@ def for_connection(
 
 
 def for_conclusion(
-    declaration: Declaration, outbox: DocumentOutbox, invocation: Invocation
+    declaration: Declaration, outbox: DocumentOutbox, armed: PendingHandlers | None, invocation: Invocation
 ) -> tuple[Channel | None, Invocation, Trigger]:
     """Resolve the handler, invocation and trigger for the result of an outbox item."""
     conclusion = decode_conclusion(invocation.payload)
     id, sent = outbox.find(conclusion.item)
+    is_held = conclusion.code == LOST and declaration.semantics >= UNKNOWN_OUTCOMES
+    then = "" if is_held else sent.then
     answer = canonical_json.decode(bytes(conclusion.answer))
     arguments = {"ask": id, "value": answer} if conclusion.code == Code.OK else {"ask": id}
     refused = answer["name"] if conclusion.code == Code.REFUSED else ""
     unheard = None
     if not sent.then or shows_fault(conclusion):
         unheard = partial(dead_letter, to=sent.to, channel=sent.channel, conclusion=conclusion, invocation=invocation)
-    lost = unattended.lost_message(id, sent, conclusion, invocation)
+    if is_held:
+        awaited = () if armed is None or armed.flows is None else armed.flows.awaited
+        lost = unattended.unknown_message(id, sent, invocation, awaited)
+    else:
+        lost = unattended.lost_message(id, sent, conclusion, invocation)
     trigger = Trigger(id, partial(outbox.remove, id), refused=refused, unheard=unheard, hops=sent.hops, lost=lost)
-    run = msgspec.structs.replace(invocation, channel=sent.then or SENT_CHANNEL, payload=canonical_json.encode(arguments))
-    return declaration.answers.get(sent.then) if sent.then else _IGNORES_RESULT, run, trigger
+    run = msgspec.structs.replace(invocation, channel=then or SENT_CHANNEL, payload=canonical_json.encode(arguments))
+    return declaration.answers.get(then) if then else _IGNORES_RESULT, run, trigger

@@ -1,8 +1,8 @@
 """Imports a document: creates it from a state that was exported, usually by another cluster.
 
-Unlike a fork, an import keeps the document's alarms, asks and flows. The index continues from the exported position, because
-generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a repeated import is
-recognized even after the document has changed.
+Unlike a fork, an import keeps the document's alarms, asks, flows and failed commands. The index continues from the exported
+position, because generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a
+repeated import is recognized even after the document has changed.
 
 A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, and refuses a creation by
 itself, because the code that asks its space may be deployed later.
@@ -13,6 +13,7 @@ Invariant: an import never changes a document that exists.
 from __future__ import annotations
 
 from hashlib import blake2b
+from itertools import pairwise
 from typing import Final
 
 import msgspec
@@ -20,14 +21,18 @@ from msgspec import Struct
 
 from cluster.documents.canonical_json import INTEGER_MAX
 from cluster.documents.execution.foreign_state import adopt_state
+from cluster.documents.execution.unattended import check_foreign
+from cluster.documents.handlers.alarms import EPOCH_MS_MAX
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.documents.state.blob_store import files_of
-from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
+from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, RejectedError, TooLarge, UploadLost
 from cluster.ids import DocumentId
 from cluster.shard.apply.run import Run, begin_incarnation
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
+from cluster.shard.model.entries import RULES
+from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, NO_FAILURES, FailedCommands
 from cluster.shard.model.metadata_cache import MetadataCache
 
 STATE_BYTES_MAX: Final = Settings().state_bytes_max
@@ -47,6 +52,7 @@ class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     code: the hash of the state's code, in hexadecimal.
     frozen: whether the document was waiting for an operator's repair.
     uploads: the upload ID of each large file, by hash.
+    failed: the document's failed commands, from log version 9 on.
     """
 
     index: int
@@ -54,6 +60,7 @@ class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     state: bytes
     frozen: bool = False
     uploads: dict[str, str] = {}
+    failed: FailedCommands = NO_FAILURES
 
     @property
     def digest(self) -> bytes:
@@ -107,9 +114,32 @@ def check_order(
     if code_hash is None:  # the requesting node verified it, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
 
+    if order.failed:
+        if not RULES[metadata.log_version].awaits_failures:
+            raise InvalidRequest("cannot import failed commands during an upgrade; run: moot node finish-upgrade")
+        _check_failures(order.failed, order.index)
     order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))
     _check_absent(live, order)
     return code_hash, msgspec.json.encode(order)
+
+
+def _check_failures(failed: FailedCommands, index: int) -> None:
+    """Raise InvalidRequest unless a document at this index could have these failed commands."""
+    try:
+        if failed.size_bytes > KEPT_BYTES_MAX:
+            raise InvalidRequest(f"they exceed {KEPT_BYTES_MAX} bytes")
+        indexes = [0, *[each.position[1] for each in failed.kept], index + 1]
+        if any(earlier >= later for earlier, later in pairwise(indexes)):
+            raise InvalidRequest("their positions are out of order")
+        numbers = [each.time_ms for each in failed.kept]
+        if failed.dropped is not None:
+            numbers += [failed.dropped.time_ms, failed.dropped.count]
+        if not all(0 < number <= EPOCH_MS_MAX for number in numbers):
+            raise InvalidRequest("a time or count is out of range")
+        for each in failed.kept:
+            check_foreign(each.call)
+    except RejectedError as error:
+        raise InvalidRequest(f"invalid failed commands: {error.message}") from None
 
 
 def check_size(state: bytes) -> None:
@@ -153,4 +183,13 @@ def run(live: LiveDocument, run: Run) -> Outcome:
     begin_incarnation(live, run, program, program.load(live.id, order.state), order.index)
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
+    _adopt_failures(live, order.failed)
     return Outcome(Code.OK, b"null", writes=live.imported)
+
+
+def _adopt_failures(live: LiveDocument, failed: FailedCommands) -> None:
+    """Move the exported failures to the new epoch. The count joins that of a tombstone, at the position of the import."""
+    kept = tuple(msgspec.structs.replace(each, position=(live.epoch, each.position[1])) for each in failed.kept)
+    live.failed = FailedCommands(kept, live.failed.dropped)
+    if (dropped := failed.dropped) is not None:
+        live.failed = live.failed.add_dropped((live.epoch, live.index + 1), dropped.time_ms, dropped.count)

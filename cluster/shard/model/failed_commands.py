@@ -1,13 +1,14 @@
 """A document's record of the failed commands that nobody retries. An operator repeats or dismisses them.
 
 The record is part of the checkpoint, but not of the state or the hash chain. It therefore works for code of every format, and
-replay does not depend on it.
+replay does not depend on it. A failure whose call cannot be kept is still counted, until an operator dismisses the count.
 
 Invariant: an entry is identified by the position at which it last failed, and no two entries share a position.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct
@@ -15,9 +16,11 @@ from msgspec.structs import replace
 
 from cluster.documents.runtime import Call
 
-KEPT_MAX: Final = 100
-KEPT_BYTES_MAX: Final = 256 * 1024
-"""The limits for one document. Every checkpoint includes the record, and a thaw must carry that checkpoint through the log."""
+KEPT_BYTES_MAX: Final = 1024 * 1024
+"""The limit for one document. Every checkpoint includes the record, and a thaw must carry that checkpoint through the log."""
+KEPT_MAX_BEFORE_9: Final = 100
+KEPT_BYTES_MAX_BEFORE_9: Final = 256 * 1024
+"""The limits under log version 8."""
 
 
 class FailedCommand(Struct, frozen=True):
@@ -51,6 +54,11 @@ class FailedCommands(Struct, array_like=True, frozen=True):
         return bool(self.kept) or self.dropped is not None
 
     @property
+    def count(self) -> int:
+        """The number of failures, including those that are only counted."""
+        return len(self.kept) + self._dropped_count
+
+    @property
     def size_bytes(self) -> int:
         """The approximate size in a checkpoint."""
         return sum(each.call.size_bytes for each in self.kept)
@@ -59,11 +67,19 @@ class FailedCommands(Struct, array_like=True, frozen=True):
         """Return the entry at a position, or None if there is none."""
         return next((each for each in (*self.kept, self.dropped) if each is not None and each.position == position), None)
 
-    def add(self, failed: FailedCommand) -> FailedCommands:
+    def add(self, failed: FailedCommand, *, before_9: bool = False) -> FailedCommands:
         """Return the record with a new failure, which is only counted if it does not fit. The first failures explain most."""
-        if len(self.kept) < KEPT_MAX and self.size_bytes + failed.call.size_bytes <= KEPT_BYTES_MAX:
+        size = self.size_bytes + failed.call.size_bytes
+        fits = size <= KEPT_BYTES_MAX
+        if before_9:
+            fits = len(self.kept) < KEPT_MAX_BEFORE_9 and size <= KEPT_BYTES_MAX_BEFORE_9
+        if fits:
             return replace(self, kept=(*self.kept, failed))
-        return replace(self, dropped=Dropped(failed.position, failed.time_ms, self._dropped_count + 1))
+        return self.add_dropped(failed.position, failed.time_ms)
+
+    def add_dropped(self, position: tuple[int, int], time_ms: int, count: int = 1) -> FailedCommands:
+        """Return the record with new failures that are only counted."""
+        return replace(self, dropped=Dropped(position, time_ms, self._dropped_count + count))
 
     def without(self, position: tuple[int, int]) -> FailedCommands:
         """Return the record without the entry at a position."""
@@ -72,9 +88,9 @@ class FailedCommands(Struct, array_like=True, frozen=True):
             dropped = None
         return FailedCommands(tuple(each for each in self.kept if each.position != position), dropped)
 
-    def without_series(self, series: str) -> FailedCommands:
-        """Return the record without the failure of a series."""
-        return replace(self, kept=tuple(each for each in self.kept if each.series != series))
+    def without_those(self, matches: Callable[[FailedCommand], bool]) -> FailedCommands:
+        """Return the record without the kept failures that match."""
+        return replace(self, kept=tuple(each for each in self.kept if not matches(each)))
 
     def without_calls(self) -> FailedCommands:
         """Return a record that only counts the failures, and so holds none of the document's data."""
@@ -83,7 +99,7 @@ class FailedCommands(Struct, array_like=True, frozen=True):
         latest: FailedCommand | Dropped = self.kept[-1]
         if self.dropped is not None and self.dropped.position > latest.position:
             latest = self.dropped
-        return FailedCommands((), Dropped(latest.position, latest.time_ms, self._dropped_count + len(self.kept)))
+        return FailedCommands((), Dropped(latest.position, latest.time_ms, self.count))
 
     @property
     def _dropped_count(self) -> int:

@@ -16,6 +16,7 @@ from msgspec import Struct
 from cluster.shard.apply.imports import RETIRED
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import epoch_after
+from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.shard.persistence.cache import DocumentCache
 
 PAGE_DOCUMENTS: Final = 256
@@ -40,6 +41,7 @@ class ExportedDocument(Struct, omit_defaults=True):
     frozen: bool = False
     pack: str = ""
     problem: str = ""
+    failed: FailedCommands = NO_FAILURES
 
 
 class ExportPage(Struct):
@@ -61,7 +63,7 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     for count, (key, body) in enumerate(rows, 1):
         if (document := export_document(cache, space, key, body, retires=retires)) is not None:
             documents.append(document)
-            size += len(document.state)
+            size += len(document.state) + document.failed.size_bytes
             if document.pack:
                 packs.add(document.pack)
         if size >= PAGE_BYTES or len(packs) >= PAGE_PACKS or (count == len(rows) and not last):
@@ -88,4 +90,6 @@ def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, 
         assert current.instance is not None, "the document exists"
         state = current.instance.dump()
     epoch = epoch_after(current, cache.lineage)
-    return ExportedDocument(key, epoch, current.index, current.code_hash, state, bool(current.frozen), current.pack)
+    frozen = bool(current.frozen)
+    failed = current.failed or NO_FAILURES  # only the default itself is omitted
+    return ExportedDocument(key, epoch, current.index, current.code_hash, state, frozen, current.pack, failed=failed)

@@ -83,7 +83,6 @@ def test_a_failed_alarm_is_lost_unless_a_flow_keeps_it(stage, what, lost, series
         ("sent", ABSENT, {"reason": "NOT_FOUND"}, True, True),
         ("sent", Code.REJECTED, {"reason": "UNKNOWN_CHANNEL"}, True, True),
         ("sent", Code.REJECTED, TAKEN_BACK, False, True),
-        ("sent", LOST, {}, False, True),
         ("cancelled", Code.FAILED, {"error_id": "1"}, False, False),
         ("heard", Code.FAILED, {"error_id": "1"}, False, False),
         ("heard", Code.REJECTED, TAKEN_BACK, False, False),
@@ -97,6 +96,14 @@ def test_a_message_is_lost_if_it_had_no_effect_and_no_handler_hears_of_that(stag
     lost = outcome.lost and (outcome.lost.kind, outcome.lost.peer, outcome.lost.channel, outcome.lost.arguments)
     assert lost == (("message", "stage/other", "begin", '{"what":"x"}') if is_lost else None)
     assert bool(outcome.error) is is_reported
+
+
+@pytest.mark.parametrize(("what", "then"), [("sent", ""), ("heard", "told"), ("cancelled", None)])
+def test_a_message_with_an_unknown_outcome_is_kept_unless_nothing_depends_on_it(stage, what, then):
+    shop = stage(SOURCE)
+    shop.answer("begin", what=what)
+    outcome = shop.fire(SENT_CHANNEL, json.dumps({"item": [0, shop.index, 1], "code": LOST}).encode(), ANN)
+    assert (outcome.lost and (outcome.lost.kind, outcome.lost.then)) == (None if then is None else ("unknown", then))
 
 
 @pytest.mark.parametrize(

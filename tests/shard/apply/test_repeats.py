@@ -3,109 +3,21 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import timedelta
 
 import msgspec
 import pytest
 
-from cluster.errors import HandlerFailed, InvalidRequest, UnknownFailure
+from cluster.documents.runtime import Call, Settings
+from cluster.errors import HandlerFailed, InvalidBundle, InvalidRequest, UnknownFailure
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Principal
 from cluster.shard.apply import repeats
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import waiting_of
-from cluster.shard.model.entries import RULES
-from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, KEPT_MAX, FailedCommands
+from cluster.shard.model.entries import RULES, SEMANTICS
+from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, FailedCommands
 from cluster.simulate import simulate
-from cluster.simulate.importing import load
-
-SOURCE = """from datetime import timedelta
-from moot import Command, Document, Maybe, Principal, Refused, anyone, field, link, on, read
-
-SECOND = timedelta(seconds=1)
-
-class Loud(Document, space="bell"):
-    gate = anyone
-    broken: bool = field.public(True)
-
-    @read.export
-    def volume(self) -> int:
-        return 1 if self.broken else 2
-
-class Bell(Loud, space="bell"):
-    calls: list[str] = field.public()
-    other: str = field.public("")
-
-    neighbor = link(Loud.volume, key=lambda self: self.other)
-
-    @on.link(neighbor)
-    def changed(self, ctx: Command) -> None:
-        self.note(ctx, f"link {ctx.cause}")
-
-    def note(self, ctx: Command, what: str) -> None:
-        self.calls.append(f"{what} by {ctx.sender.agent}")
-        assert not self.broken
-
-    @on.message
-    def mend(self, ctx: Command) -> None:
-        self.broken = False
-
-    @on.message
-    def start(self, ctx: Command, what: str, word: str = "tea", count: int = 1) -> None:
-        if what == "alarm":
-            for number in range(count):
-                ctx.after(SECOND, self.ring, word, id=f"a{number}")
-        elif what == "every":
-            ctx.every(SECOND, self.ring, word, id="e")
-        elif what == "ask":
-            ctx.ask(ctx.sender, "", self.answered, SECOND)
-        elif what == "send":
-            ctx.send(Bell.hear, "other", word)
-        elif what == "then":
-            ctx.send(Bell.hear, "other", word, then=self.heard)
-        elif what == "cancel":
-            ctx.cancel(ctx.send(Bell.hear, "other", word))
-        elif what == "flow":
-            ctx.start(self.nap)
-        elif what == "link":
-            self.other = "other"
-
-    @on.alarm
-    def ring(self, ctx: Command, word: str) -> None:
-        self.note(ctx, f"{ctx.cause} {word}")
-
-    @on.answer
-    def answered(self, ctx: Command, value: Maybe[str]) -> None:
-        self.note(ctx, value.get("timeout"))
-
-    @on.answer
-    def heard(self, ctx: Command, value: Maybe[int]) -> None:
-        self.note(ctx, f"heard {value.present}")
-
-    @on.message
-    def hear(self, ctx: Command, word: str) -> int:
-        self.note(ctx, word)
-        return 1
-
-    @on.delete
-    def may_delete(self, ctx: Command) -> bool:
-        return True
-
-    @on.disconnect
-    def left(self, ctx: Command) -> None:
-        self.note(ctx, "left")
-
-    async def nap(self, ctx: Command) -> None:
-        await ctx.sleep(SECOND)
-        self.note(ctx, "flow")
-"""
-ANN, ROOT = "ann@acme", "root@acme"
-SECOND = timedelta(seconds=1)
-
-
-def bell_class(folder, source=SOURCE):
-    folder.mkdir(exist_ok=True)
-    (folder / "bell.py").write_text(source)
-    return load(f"{folder / 'bell.py'}:Bell")
+from tests.shard.apply.bells import ANN, ROOT, SECOND, SOURCE, bell_class, failed, order, start
 
 
 @pytest.fixture(scope="module")
@@ -116,21 +28,6 @@ def cls(tmp_path_factory):
 @pytest.fixture
 def bell(cls):
     return simulate(cls)
-
-
-def failed(bell):
-    return bell.node.document(bell.document).failed
-
-
-def start(bell, what, **more):
-    bell.visitor(ANN).start(what=what, **more)
-    bell.advance(SECOND)
-
-
-def order(bell, kind, entry):
-    position = bell.node.operator(kind, bell.document, ROOT, {"position": entry.position})
-    bell.settle()
-    return position
 
 
 def answer(bell):
@@ -218,13 +115,23 @@ def test_the_retry_of_a_repeat_receives_the_first_response(bell):
     assert (first.failure, again.failure, again.index, len(bell.state["calls"])) == (None, None, first.index, 1)
 
 
-@pytest.mark.parametrize(
-    ("count", "word", "kept"), [(KEPT_MAX + 2, "tea", KEPT_MAX), (4, "x" * (KEPT_BYTES_MAX // 3), 2)], ids=["count", "bytes"]
-)
-def test_failures_beyond_the_limits_are_counted_until_they_are_dismissed(bell, count, word, kept):
-    start(bell, "alarm", count=count, word=word)
+def test_all_alarms_that_a_document_may_have_are_kept():
+    call = Call("alarm", "a_handler_with_a_long_name", "system:time@moot", "#1000000.1000", '{"row":"%s"}' % ("x" * 500))
+    assert Settings().alarms_max * call.size_bytes <= KEPT_BYTES_MAX
+
+
+@pytest.mark.parametrize(("version", "kept"), [(8, 100), (9, 102)])
+def test_only_log_version_8_limits_the_number_of_failures(cls, monkeypatch, version, kept):
+    monkeypatch.setattr(ClusterMetadata, "log_version", version)
+    bell = simulate(cls)
+    start(bell, "alarm", count=102)
+    assert (len(failed(bell).kept), failed(bell).count) == (kept, 102)
+
+
+def test_failures_beyond_the_limit_are_counted_until_they_are_dismissed(bell):
+    start(bell, "alarm", count=4, word="x" * (KEPT_BYTES_MAX // 3))
     record = failed(bell)
-    assert ([each.call.cause for each in record.kept], record.dropped.count) == ([f"a{n}" for n in range(kept)], 2)
+    assert ([each.call.cause for each in record.kept], record.dropped.count) == (["a0", "a1"], 2)
     with pytest.raises(InvalidRequest, match="only be dismissed"):
         order(bell, Kind.REPEAT, record.dropped)
     order(bell, Kind.DISMISS, record.dropped)
@@ -244,24 +151,19 @@ def test_an_erasure_removes_the_arguments(bell, history):
     assert not history or live.failed.dropped.count == 2
 
 
-def test_a_deletion_removes_the_failures(bell):
+def test_new_code_must_keep_the_handler_of_a_failure(bell, tmp_path):
     start(bell, "alarm")
-    bell.visitor(ANN).delete()
-    bell.visitor(ANN).create()
-    assert not failed(bell)
-
-
-def test_a_failure_stays_if_new_code_lacks_its_handler(bell, tmp_path):
-    start(bell, "alarm")
-    bell.deploy(bell_class(tmp_path, SOURCE.replace("ring", "chime")))
-    with pytest.raises(HandlerFailed):
-        order(bell, Kind.REPEAT, failed(bell).kept[0])
-    (entry,) = failed(bell).kept
-    assert "the handler ring no longer exists" in bell.traceback(entry.error_id)
+    renamed = bell_class(tmp_path, SOURCE.replace("ring", "chime"))
+    for _ in ("in memory", "on disk"):
+        with pytest.raises(InvalidBundle, match="handler ring was removed"):
+            bell.deploy(renamed)
+        bell.restart()
+    order(bell, Kind.DISMISS, failed(bell).kept[0])
+    bell.deploy(renamed)
 
 
 def test_log_version_7_keeps_nothing_in_the_checkpoint(bell, monkeypatch):
-    monkeypatch.setitem(RULES, 8, RULES[7])
+    monkeypatch.setitem(RULES, SEMANTICS, RULES[7])
     start(bell, "alarm")
     assert len(msgspec.msgpack.decode(bell.node.document(bell.document).record())) == 12, "as release 0.7 writes it"
 

@@ -7,6 +7,7 @@ from cluster.documents.runtime import DELETE_CHANNEL, Call
 from cluster.errors import DocumentFrozen, UnknownFailure
 from cluster.foundation.session.operations import Kind
 from cluster.shard.apply.thaws import ThawOrder
+from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model import failed_commands
 from cluster.shard.model.document import FREEZE_AFTER_POISON
 from cluster.shard.model.entries import CommandKind
@@ -24,10 +25,16 @@ def with_failures():
     return parts
 
 
-@pytest.mark.parametrize(("limit", "value"), [("KEPT_MAX", 2), ("KEPT_BYTES_MAX", RECORD.size_bytes)])
+@pytest.mark.parametrize(
+    ("limit", "value"),
+    [("KEPT_BYTES_MAX", RECORD.size_bytes), ("KEPT_MAX_BEFORE_9", 2), ("KEPT_BYTES_MAX_BEFORE_9", RECORD.size_bytes)],
+)
 def test_failures_are_kept_up_to_each_limit_and_then_counted(limit, value, monkeypatch):
     monkeypatch.setattr(failed_commands, limit, value)
-    assert NO_FAILURES.add(FIRST).add(SECOND).add(THIRD) == RECORD
+    record = NO_FAILURES
+    for each in (FIRST, SECOND, THIRD):
+        record = record.add(each, before_9=limit.endswith("BEFORE_9"))
+    assert record == RECORD
 
 
 def test_removing_a_position_keeps_the_other_entries():
@@ -39,11 +46,17 @@ def test_the_record_counts_toward_the_memory_of_its_document():
     assert with_failures().live("a").size_bytes() == with_tally().live("a").size_bytes() + RECORD.size_bytes
 
 
-@pytest.mark.parametrize("end", [erase, lambda parts: parts.command(CommandKind.DELETE, "a", DELETE_CHANNEL)])
-def test_a_document_that_ends_loses_its_record_and_its_program(end):
+def delete(parts):
+    return parts.command(CommandKind.DELETE, "a", DELETE_CHANNEL)
+
+
+@pytest.mark.parametrize(
+    ("end", "version", "left"), [(erase, 9, NO_FAILURES), (delete, 8, NO_FAILURES), (delete, 9, RECORD.without_calls())]
+)
+def test_only_an_erasure_ends_a_document_without_a_count_of_its_failures(end, version, left):
     parts = with_failures()
-    parts.apply(end(parts))
-    assert (parts.live("a").failed, parts.live("a").program) == (NO_FAILURES, None)
+    parts.commit([end(parts)], ReadyBuilder(), semantics=version)
+    assert (parts.live("a").failed, parts.live("a").program) == (left, None)
 
 
 def test_a_thaw_adopts_the_record_of_its_checkpoint():

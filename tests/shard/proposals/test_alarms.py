@@ -17,6 +17,7 @@ from cluster.shard.apply import endings
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import HeldAlarms
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.failed_commands import NO_FAILURES
 from cluster.shard.model.lifetime import Lifetime
 from cluster.shard.proposals import alarms, expiry
 from cluster.shard.proposals.alarms import BACKLOG_MAX, LATER_MS, PAUSED_MS, Alarms
@@ -55,6 +56,7 @@ class Leader:
             return [SimpleNamespace(channel=ALARM_CHANNEL, payload=b"%d" % at) for at in times if at <= now_ms][:limit]
 
         live = self.documents.add(key, space, pending=SimpleNamespace(due=list_due), due_ms=min(times, default=None), **fields)
+        live.failed = NO_FAILURES
         self.documents.evicted.discard(live.id)
         return live
 

@@ -7,10 +7,12 @@ from typing import Any
 
 import chaos.documents.purse
 from cluster.documents.deploy.bundle import from_path
+from cluster.documents.execution.unattended import UNKNOWN
 from cluster.documents.runtime import Settings
 from cluster.foundation.session.operations import Kind
-from cluster.ids import ShardId
+from cluster.ids import DocumentId, ShardId
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.persistence import failing_documents
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.world import SimulatedNode
 
@@ -101,7 +103,16 @@ class Purses:
             if not any(view["away"] for view in views):
                 return [view["coins"] for view in views]
             self.world.run(20)
+            for key in keys:
+                self._refund_unknown(key)
         raise AssertionError(f"something is still on its way: {views}")
+
+    def _refund_unknown(self, key: str) -> None:
+        """State that the payments with an unknown outcome have not run, as an operator does after a restore."""
+        cache = self.leader(key).core.replicas[self.shard_of(key)].cache
+        for each in failing_documents.record(cache, DocumentId(SPACE, key)).kept:
+            if each.call.kind == UNKNOWN:
+                self.ask(Kind.REPEAT, key, position=each.position, not_run=True)
 
     def shard_of(self, key: str) -> ShardId:
         return self.world.shard_of(key, SPACE)
