@@ -25,6 +25,7 @@ import json
 import os
 import re
 import sys
+import textwrap
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, Any, Final, TextIO
@@ -36,7 +37,7 @@ from rich.segment import Segment
 from rich.text import Text
 
 from cluster.cli.selection import selecting, with_selection
-from cluster.cli.tables import AdaptiveTable, indented
+from cluster.cli.tables import INDENT, AdaptiveTable, indented
 from cluster.cli.target_options import Folder, Target, add_target_options, keyword
 from cluster.errors import (
     Applied,
@@ -474,4 +475,9 @@ def shortened_apart(one: str, other: str, length: int = 60) -> tuple[str, str]:
 def print_failure(error_id: str, time_ms: int, message: str, traceback: str) -> None:
     """Print one failure of author code. `message` describes the failed command."""
     out.print(styled(error_id, "bold red") + f"  {moment(time_ms)} UTC  {message}")
-    out.print(Text(traceback.rstrip() + "\n", style="dim"))
+    quote(traceback.rstrip() + "\n", "dim")
+
+
+def quote(text: str, style: str = "") -> None:
+    """Print a user's text of several lines, such as a traceback, with every line indented."""
+    out.lines(textwrap.indent(text, INDENT), style)

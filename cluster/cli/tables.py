@@ -27,7 +27,7 @@ WORD_MAX: Final = 16
 """Longer words may be wrapped. Names and local addresses fit within this length."""
 _GAP: Final = "  "
 _FURTHER_LINE: Final = re.compile(r"(?<=[^\n])\n+(?=[^\n])")
-_INDENT: Final = "    "
+INDENT: Final = "    "
 
 
 def indented(text: str | Text) -> str | Text:
@@ -36,7 +36,7 @@ def indented(text: str | Text) -> str | Text:
     if not starts:
         return text
     whole = text if isinstance(text, Text) else Text(text)
-    return Text(_INDENT).join(whole.divide(starts))
+    return Text(INDENT).join(whole.divide(starts))
 
 
 class AdaptiveTable:

@@ -56,7 +56,7 @@ def privacy(
     from chaos.privacy.source import source_of
 
     def tell(failure: Failure) -> None:
-        only = {"case": failure.case} if typescript is None else {"typescript": typescript, "quick": quick}
+        only = {"case": str(failure.case)} if typescript is None else {"typescript": typescript, "quick": quick}
         err.lines(f"{failure}\n  {moot('chaos privacy', seed=seed, **only)}")
 
     matrix = Matrix(seed, tell)

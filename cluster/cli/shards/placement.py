@@ -72,9 +72,9 @@ def why(cluster: Cluster, shard: OptionalShard = None) -> Exit:
         ) from error
 
     row = row_of(answer)
-    row["standstill"] = with_selection(row["standstill"])
+    row["standstill"] = row["standstill"] and with_selection(row["standstill"])
     for each in row["shards"]:
-        each["why"] = with_selection(each["why"])
+        each["why"] = each["why"] and with_selection(each["why"])
     if_json(row)
     _print(row, shard)
 

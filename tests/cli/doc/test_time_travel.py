@@ -90,7 +90,7 @@ def test_replay_shows_why_commands_failed(tmp_path: Path) -> None:
     shown = called("doc", "replay", "bell.json", cwd=tmp_path)
     assert shown.code == Exit.DONE, "it fails again as it did"
     assert "1.3, alarm five by system:time@moot" in shown.out
-    assert "bell.py, line 10, in ring\n    [][5]\nIndexError" in shown.out
+    assert "bell.py, line 10, in ring\n        [][5]\n    IndexError" in shown.out
     (failure,) = called("doc", "replay", "bell.json", "--json", cwd=tmp_path).json["failures"]
     assert failure["error_id"] == json.loads(bell.history()["commands"][-1]["answer"])["error_id"]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from textwrap import indent
 from typing import Any
 from unittest.mock import Mock
 
@@ -54,7 +55,7 @@ def test_a_check_prints_the_whole_reason_once(capsys: pytest.CaptureFixture[str]
         one.note("1.4", "upgrade", "", "", reason, reason)
     print_differences(found, {}, [])
     shown = capsys.readouterr().out
-    assert shown.count(reason) == 1
+    assert shown.count(indent(reason, "    ")) == 1
     assert "note/a at 1.4, note/b at 1.4:" in shown
 
 
