@@ -7558,6 +7558,7 @@ class SurveyReplicasResponse(_message.Message):
     OTHER_COPIES_FIELD_NUMBER: _builtins.int
     RECORDED_REPLICA_ID_FIELD_NUMBER: _builtins.int
     NO_ROOM_FIELD_NUMBER: _builtins.int
+    KNOWN_ACCESS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that served the request."""
     shard_map_version: _builtins.int
@@ -7570,6 +7571,8 @@ class SurveyReplicasResponse(_message.Message):
     """The replica ID that the recovery at `recorded` assigned. It distinguishes recoveries at the same index."""
     no_room: _builtins.str
     """If the node rejects commands because it is low on disk space, a description of that."""
+    known_access: _builtins.bytes
+    """The roles, revocations and deleted spaces in this node's copy of the cluster metadata, in an internal format."""
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the request's `lost` that this node considers alive."""
@@ -7645,10 +7648,11 @@ class SurveyReplicasResponse(_message.Message):
         other_copies: _abc.Iterable[Global___SurvivingReplica] | None = ...,
         recorded_replica_id: _builtins.int = ...,
         no_room: _builtins.str = ...,
+        known_access: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "no_room", b"no_room", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "known_access", b"known_access", "no_room", b"no_room", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8297,6 +8301,7 @@ class RecordRecoveryRequest(_message.Message):
     UNREPORTED_FIELD_NUMBER: _builtins.int
     NEXT_SHARD_ID_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    KNOWN_ACCESS_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """The reason, which is recorded with the recovery. 1 to 1000 characters."""
     next_shard_id: _builtins.int
@@ -8306,6 +8311,10 @@ class RecordRecoveryRequest(_message.Message):
     version: _builtins.int
     """A lower bound for future versions of the cluster metadata. It prevents the reuse of versions that the lost nodes may have
     assigned.
+    """
+    known_access: _builtins.bytes
+    """The merged `known_access` of the survivors, which may be newer than the log of a recovered system shard. It is ignored
+    until an upgrade to release 0.9 is finished.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -8333,10 +8342,11 @@ class RecordRecoveryRequest(_message.Message):
         unreported: _abc.Iterable[Global___ShardStart] | None = ...,
         next_shard_id: _builtins.int = ...,
         version: _builtins.int = ...,
+        known_access: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "lost", b"lost", "next_shard_id", b"next_shard_id", "reason", b"reason", "shards", b"shards", "unreported", b"unreported", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead", b"dead", "known_access", b"known_access", "lost", b"lost", "next_shard_id", b"next_shard_id", "reason", b"reason", "shards", b"shards", "unreported", b"unreported", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

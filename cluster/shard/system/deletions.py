@@ -52,15 +52,20 @@ def decide(request: DeleteSpace, now: ClusterMetadata, by: str, now_ms: int) -> 
 
     grants = tuple(each for each in now.access.grants if (each.role, each.scope) != (Role.OWNER, name))
     access = replace(now.access, grants=grants)
+    if access.secure:
+        access = append_change(access, AccessChange(now_ms, by, f"deleted space {name}"))
+    return replace(without_space(now, name), version=now.version + 1, access=access)
+
+
+def without_space(now: ClusterMetadata, name: str) -> ClusterMetadata:
+    """Return the metadata in which a space is deleted, apart from the roles of its owners."""
     return replace(
         now,
-        version=now.version + 1,
         spaces=tuple(each for each in now.spaces if each.name != name),
         settings=tuple(each for each in now.settings if each.space != name),
         balances=tuple(each for each in now.balances if each.space != name),
         wasm_only=tuple(each for each in now.wasm_only if each != name),
         hosts=tuple((host, space) for host, space in now.hosts if space != name),
-        access=append_change(access, AccessChange(now_ms, by, f"deleted space {name}")) if access.secure else access,
         deleted_spaces=(*now.deleted_spaces, name),
         deciders=tuple(pair for pair in now.deciders if name not in pair),
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from cluster.errors import InvalidPayload
@@ -19,6 +19,7 @@ from cluster.shard.map import nodes as registry
 from cluster.shard.map.map import MapState, Placement
 from cluster.shard.map.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
 from cluster.shard.model.cluster_metadata import ClusterMetadata, IsolatedCommand
+from cluster.shard.system.known_access import KnownAccess, adopt
 
 REASON_CHARACTERS_MAX = 1_000
 VERSIONS_SKIPPED = 1_000_000
@@ -54,6 +55,7 @@ class Recover(Struct, forbid_unknown_fields=True, frozen=True):
     """A request to record a recovery from quorum loss. See `Recovery` for its fields.
 
     next_shard, version: see `RecoveryPlan`. These two fields are sent only if all surviving nodes support them.
+    known: what the survivors know about access. It is sent only with peer version 9, if the system shard was recovered.
     """
 
     by: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
@@ -63,6 +65,7 @@ class Recover(Struct, forbid_unknown_fields=True, frozen=True):
     dead: Annotated[tuple[ShardId, ...], Meta(max_length=SHARDS_MAX + 1)] = ()
     next_shard: Annotated[int, Meta(ge=0, le=SHARD_ID_MAX)] = 0
     version: Number = 0
+    known: KnownAccess | UnsetType = UNSET
 
 
 def check(request: Recover) -> None:
@@ -83,6 +86,8 @@ def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetada
         now = _above(now, request)
         # The recovered registry may predate a lost node. The record still names that node, which completes the recovery.
         registered = tuple([node for node in lost if registry.find(now.nodes, node) is not None or not now.nodes]) or lost
+    if request.known is not UNSET:
+        now = adopt(request.known, now, now_ms)
     kept = Recovery(now_ms, request.by, request.reason, lost, rows, request.dead)
     return replace(
         now,
