@@ -21,6 +21,7 @@ from cluster.router.auth.roles import PLANNED_FIELDS
 
 FLAGS: Final = {
     EffectKind.FIELDS: "--drop-fields",
+    EffectKind.HISTORY: "--drop-history",
     EffectKind.DATA: "--yes",
     EffectKind.ACCESS: "--force",
     EffectKind.BREAKAGE: "--force",
@@ -35,6 +36,7 @@ PLAN_TIMEOUT_MS: Final = 300_000
 Digest = Annotated[
     str, typer.Option("--consent", help="Accept exactly the plan with this digest, which a refusal prints.", metavar="DIGEST")
 ]
+DropHistory = Annotated[bool, typer.Option("--drop-history", help="Accept a shorter history_days, which deletes old commands.")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class Consent:
 
     question: the prompt.
     digest: the value of --consent.
-    drop_fields, force, yes, recreate, recreate_erased, with_alarms: the flags in `FLAGS`.
+    drop_fields, drop_history, force, yes, recreate, recreate_erased, with_alarms: the flags in `FLAGS`.
     keep_fields: whether to refuse a loss of fields without asking.
     phrase: what the user must type in place of `y`.
     """
@@ -51,6 +53,7 @@ class Consent:
     question: str
     digest: str = ""
     drop_fields: bool = False
+    drop_history: bool = False
     force: bool = False
     yes: bool = False
     recreate: bool = False
@@ -61,7 +64,12 @@ class Consent:
 
     def missing_flags(self, effects: Iterable[Effect]) -> list[str]:
         """Return the flags that these effects need and the user has not passed."""
-        given = {"--drop-fields": self.drop_fields, "--force": self.force, "--yes": self.yes}
+        given = {
+            "--drop-fields": self.drop_fields,
+            "--drop-history": self.drop_history,
+            "--force": self.force,
+            "--yes": self.yes,
+        }
         given |= {"--recreate": self.recreate, "--recreate-erased": self.recreate_erased, "--with-alarms": self.with_alarms}
         return sorted({FLAGS[each.kind] for each in effects if not given[FLAGS[each.kind]]})
 

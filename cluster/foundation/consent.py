@@ -25,8 +25,10 @@ class EffectKind(enum.StrEnum):
 
     FIELDS = "fields"
     """Documents lose the values of fields."""
+    HISTORY = "history"
+    """Documents lose old commands."""
     DATA = "data"
-    """Documents, histories or copies are deleted."""
+    """Documents or copies are deleted."""
     ACCESS = "access"
     """More principals can see or do something."""
     BREAKAGE = "breakage"
@@ -87,4 +89,4 @@ async def consenting(admin: Callable[..., Awaitable[Any]], method: str, **fields
     try:
         return await admin(method, **fields)
     except ConsentRequired as error:
-        return await admin(method, **fields, consent=error.details["digest"])
+        return await admin(method, **fields | {"consent": error.details["digest"]})

@@ -71,3 +71,20 @@ def test_the_digest_of_several_plans_depends_on_those_without_effects():
     assert combined([NO_CHANGE, one]) == one
     assert combined([one, two]).effects == one.effects
     assert len({one.digest, combined([one, two]).digest, combined([one, three]).digest}) == 3
+
+
+@pytest.mark.parametrize(
+    ("command", "method", "kind", "flag"),
+    [
+        ("authority add acme --cluster", "AddAuthority", "access", "--force"),
+        ("space settings chat --set history_days=1", "ConfigureSpace", "history", "--drop-history"),
+    ],
+)
+def test_a_call_that_turns_out_to_have_effects_needs_consent(cluster, command, method, kind, flag):
+    plan = planned(**{kind: ["it hurts"]})
+    cluster.answers |= {"GetPlan": plan, "GetSpaceSettings": {}}
+    cluster.answers[method] = lambda request: {} if request.consent == plan["plan"]["digest"] else ConsentRequired()
+    refused = cluster.moot(command)
+    assert (refused.code, "it hurts" in refused.err, flag in refused.err) == (Exit.REFUSED, True, True)
+    assert cluster.moot(f"{command} {flag}").code == Exit.DONE
+    assert cluster.moot(f"{command} --consent {plan['plan']['digest']}").code == Exit.DONE

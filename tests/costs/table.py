@@ -157,6 +157,7 @@ TABLE = [
 ]
 
 UNMEASURED = {
+    "it does a part of the work of the call that it plans": ("GetPlan",),
     "they use only the system document and the secrets of a secure cluster": (
         "AddAuthority",
         "CreateInvitation",

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from cluster.client import Client, connect
-from cluster.errors import InvalidBundle, InvalidRequest, InvalidSetting, PermissionDenied, Unauthenticated
+from cluster.errors import ConsentRequired, InvalidBundle, InvalidRequest, InvalidSetting, PermissionDenied, Unauthenticated
+from cluster.foundation.consent import consenting
 from cluster.foundation.security.invitation import Invitation
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
@@ -43,7 +44,9 @@ async def check_python_can_be_forbidden(operator: Client, owner: Client, files: 
             await operator.admin("DeploySpace", space=space, files=files)
     known = await owner.admin("GetSpaceSettings", space="counter")
     assert {each.name: each.value for each in known.settings}["code"] == '"wasm"'
-    assert (await operator.admin("ConfigureSpace", space="counter", settings={"code": "null"})).changed
+    with pytest.raises(ConsentRequired, match="can deploy Python"):
+        await operator.admin("ConfigureSpace", space="counter", settings={"code": "null"})
+    assert (await consenting(operator.admin, "ConfigureSpace", space="counter", settings={"code": "null"})).changed
     assert not (await owner.admin("DeploySpace", space="counter", files=files)).changed
 
 

@@ -66,7 +66,7 @@ async def add(node: Node, provider: Provider, **changed: Any) -> dict[str, Any]:
         "spaces": [],
         "reason": "",
     }
-    return await access.add_authority(node.context, full_request("AddAuthority", **{"name": "acme", **usual, **changed}))
+    return await node.add_authority(full_request("AddAuthority", **{"name": "acme", **usual, **changed}), consents=True)
 
 
 @pytest.mark.slow

@@ -5,22 +5,19 @@ from __future__ import annotations
 import os
 import shlex
 from pathlib import Path
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import typer
-from rich.text import Text
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.output import Reason, changing, err, if_json, say, styled, suggest
+from cluster.cli.consent import Consent, Digest, ask_with_consent
+from cluster.cli.output import Reason, changing, if_json, say, suggest
 from cluster.cli.space.commands import checked_space
 from cluster.client.credentials import certificate_of
 from cluster.errors import InvalidRequest
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of, utf8_of
-
-EVERY_CLIENT: Final = "account"
-"""The audience that Keycloak puts in the tokens of every client."""
 
 _Value = TypeVar("_Value")
 
@@ -120,6 +117,10 @@ def add(
         typer.Option("--group", help="Like --groups, but one pattern, which may contain commas.", metavar="PATTERN"),
     ] = None,
     reason: Reason = "",
+    force: Annotated[
+        bool, typer.Option("--force", help="Lift the restrictions that the command omits, or revive a removed authority.")
+    ] = False,
+    digest: Digest = "",
 ) -> None:
     """Add an authority (identity provider) to a secure cluster. A user is identified by name and authority, as in alice@staff.
 
@@ -128,7 +129,8 @@ def add(
 
     With --issuer, users log in at an OpenID Connect provider such as Firebase, Auth0, Keycloak or Supabase, and present its
     tokens. A user's name is their ID at the provider. To change the authority later, run the command again with all the options
-    that it should have. The command prints the values that this removes.
+    that it should have. The command prints the values that this removes. If that lifts a restriction, such as --spaces, it asks
+    for confirmation. Without a terminal, that requires --force.
 
     With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
     the issuer.
@@ -148,6 +150,7 @@ def add(
     client_id = _single("--client-id", client_ids) or ""
     groups_claim = _single("--groups-claim", groups_claims) or ""
     audiences = list(dict.fromkeys(filter(None, audiences or ())))
+    _check_split_names(group_lists or [])
     groups = [*_split(group_lists), *(single_groups or ())]
 
     signers = (by_cluster, anonymous, bool(issuer)).count(True)
@@ -185,7 +188,7 @@ def add(
         request |= {"email_if": _split(email_if), "groups_claim": groups_claim, "groups": groups}
         request |= {"keys": _key_set(keys), "ca": certificate_of(ca_file) if ca_file is not None else ""}
 
-    answer = cluster.ask("AddAuthority", **request)
+    answer = ask_with_consent(cluster, "AddAuthority", Consent("Continue?", digest, force=force), **request)
 
     removed = [{"option": _option_of(each.name, each.value), "value": each.value} for each in answer.removed]
     result = {"authority": name, "changed": answer.changed}
@@ -211,14 +214,6 @@ def add(
         say(f"the cluster accepts users of {name}")
         suggest(f"next: {moot('token create', f'alice@{name}', ttl='1h')}")
 
-    _warn_of_split_names(group_lists or [])
-    if EVERY_CLIENT in audiences:
-        err.print(
-            styled("warning:", "yellow")
-            + " Keycloak issues tokens for `account` to all clients of the realm, so a user who logs in to any of"
-        )
-        err.print("them is accepted here. Give your client an audience mapper, and add the authority again with that audience.")
-
 
 @changing("moot access list")
 def remove(
@@ -229,8 +224,8 @@ def remove(
     """Remove an authority. The cluster stops accepting its users' tokens and closes their connections.
 
     The users also lose their roles. Documents still refer to the users by name. The authority's name can therefore never be
-    assigned to a different issuer, whose users would inherit that data. If you add the same issuer again, its unexpired tokens
-    become valid again.
+    assigned to a different issuer, whose users would inherit that data. Adding the same issuer again needs consent,
+    because its unexpired tokens become valid again.
 
     Operators who are locked out can regain access on a node's machine with `moot --node-data DIR`.
 
@@ -244,16 +239,12 @@ def remove(
 
 
 def _single(option: str, values: list[_Value] | None) -> _Value | None:
-    """Return an option's last value, and warn if it has others."""
+    """Return an option's value. Raises WrongUsage if it has several."""
     if not values:
         return None
     if len(set(values)) > 1:
-        _warn(f"an authority has only one {option}, so only the last one is used")
+        raise WrongUsage(f"an authority has only one {option}", state="nothing was sent")
     return values[-1]
-
-
-def _warn(warning: str) -> None:
-    err.print(Text.assemble(("warning: ", "yellow"), warning), soft_wrap=True)
 
 
 def _option_of(field: str, value: str) -> str:
@@ -265,11 +256,15 @@ def _option_of(field: str, value: str) -> str:
     return "--" + field.replace("_", "-")
 
 
-def _warn_of_split_names(group_lists: list[str]) -> None:
-    """Warn about each list that looks like one LDAP distinguished name."""
+def _check_split_names(group_lists: list[str]) -> None:
+    """Raise WrongUsage for a list that looks like one LDAP distinguished name."""
     for text in group_lists:
         if sum("=" in part for part in text.split(",")) > 1:
-            _warn(f"--groups has split {text} at its commas; if that is one name, use --group {shlex.quote(text)}")
+            raise WrongUsage(
+                f"--groups would split {text} at its commas",
+                state="nothing was sent",
+                next_step=f"if that is one name, use --group {shlex.quote(text)}; otherwise repeat --group for each name",
+            )
 
 
 def _split(options: list[str] | None) -> list[str]:

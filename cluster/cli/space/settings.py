@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import Cluster
+from cluster.cli.consent import Consent, Digest, DropHistory, ask_with_consent
 from cluster.cli.output import Reason, changing, if_json, out, say, table
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.errors import UnknownSpace
@@ -27,18 +28,25 @@ def settings(
         list[str] | None, typer.Option("--reset", help="Setting to reset to its default. Can be repeated.", metavar="NAME")
     ] = None,
     reason: Reason = "",
+    drop_history: DropHistory = False,
+    force: Annotated[bool, typer.Option("--force", help="Allow Python in a space that accepts only WebAssembly.")] = False,
+    digest: Digest = "",
 ) -> None:
     """Show or change the settings of a space.
 
+    The command asks for confirmation before it shortens the retention of history, or allows Python again. Without a terminal,
+    these require --drop-history and --force.
+
     Exit codes: 0 success; all nodes have the settings. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed.
 
-    Example: moot space settings chat --set steps_max=100000 --set history_days=30
+    Example: moot space settings chat --set steps_max=100000 --set history_days=30 --drop-history
     """
     checked_space(name)
     new_values = _parse_settings(changes or [], reset or [])
     changed = False
     if new_values:
-        changed = cluster.ask("ConfigureSpace", space=name, settings=new_values, reason=reason).changed
+        consent = Consent("Continue?", digest, drop_history=drop_history, force=force)
+        changed = ask_with_consent(cluster, "ConfigureSpace", consent, space=name, settings=new_values, reason=reason).changed
 
     try:
         found = cluster.ask("GetSpaceSettings", space=name)

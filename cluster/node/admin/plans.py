@@ -9,10 +9,12 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.foundation.consent import Effect, Plan
 from cluster.node.admin.context import AdminContext, Row
+
+PRECONDITIONS_LOG_VERSION: Final = 9
 
 
 class Prepared(NamedTuple):
@@ -30,6 +32,11 @@ class Prepared(NamedTuple):
 def plan_of(context: AdminContext, method: str, subject: object, effects: Iterable[Effect]) -> Plan:
     """Return the plan of a call in this cluster. subject: as in `Plan.of`."""
     return Plan.of([context.cluster_id, method, subject], effects)
+
+
+def precondition(context: AdminContext, **fields: object) -> Row:
+    """Return these fields of a command, or none while the cluster admits nodes that would reject them."""
+    return fields if context.core.metadata.current.log_version >= PRECONDITIONS_LOG_VERSION else {}
 
 
 def plan_row(plan: Plan) -> Row:

@@ -59,6 +59,8 @@ PLANNED: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Prepared]]]] = 
     "DeploySpace": deployments.prepare_deployment,
     "RollbackSpace": rollback.prepare_rollback,
     "DeleteSpace": deletion.prepare_deletion,
+    "ConfigureSpace": settings.prepare_settings,
+    "AddAuthority": access.prepare_authority,
     "GiveUpRetiredCopies": retired_copies.prepare_giving_up,
 }
 """The methods that can need consent (`cluster.node.admin.plans`)."""
@@ -96,7 +98,6 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "RetryUpgrades": deployments.retry_upgrades,
     "FundSpace": balances.fund_space,
     "GetUsage": balances.get_usage,
-    "ConfigureSpace": settings.configure_space,
     "GetSpaceSettings": settings.get_space_settings,
     "ListSpaces": deployments.list_spaces,
     "GetSpace": deployments.get_space,
@@ -108,7 +109,6 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "PoisonCommand": faults.poison_command,
     "ListSpaceErrors": faults.list_space_errors,
     "ListFailures": failures.list_failures,
-    "AddAuthority": access.add_authority,
     "RemoveAuthority": access.remove_authority,
     "CreateToken": access.create_token,
     "RevokeTokens": access.revoke_tokens,

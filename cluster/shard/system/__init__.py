@@ -11,6 +11,7 @@ deciders.py        the spaces that decide on access for others, and so retire th
 chunked_deploy.py  chunked deployment of bundles that are too large for one command
 nodes.py           cluster membership and placement settings
 access.py          keys, authorities, roles and invitations of a secure cluster
+restrictions.py    the restrictions of an authority, which only consent may lift
 recoveries.py      recovery of shards from quorum loss
 balances.py        prepaid quotas of spaces
 settings.py        per-space settings

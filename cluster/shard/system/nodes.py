@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cluster.errors import InvalidPayload, InvalidRequest, NodeHolds, StaleRegistry
 from cluster.ids import NodeId, ShardId, check_node
@@ -83,6 +83,8 @@ class Settings(Struct, forbid_unknown_fields=True, frozen=True):
     """A request to update the placement settings. Fields that are None stay unchanged.
 
     To end a node's maintenance, send the node's name again with an end time in the past.
+
+    only_raises: whether to reject a replication factor below the current one. Sent only with log version 9.
     """
 
     frozen: bool | None = None
@@ -90,6 +92,7 @@ class Settings(Struct, forbid_unknown_fields=True, frozen=True):
     replication_factor: Annotated[int, Meta(ge=1, le=7)] | None = None
     maintenance: Label | None = None
     maintenance_until_ms: Time | None = None
+    only_raises: bool | UnsetType = UNSET
 
 
 def check(request: Registration | SetStanding) -> None:
@@ -130,10 +133,14 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
 
 
 def settle(request: Settings, before: PlacementSettings, now_ms: int) -> PlacementSettings:
-    """Return the placement settings after a request. Raises UnderMaintenance if another node is under maintenance."""
+    """Return the placement settings after a request. Raises UnderMaintenance or InvalidRequest."""
+    factor = request.replication_factor
+    if request.only_raises is True and factor is not None and factor < before.replication_factor:
+        raise InvalidRequest(f"the replication factor is {before.replication_factor}, and cannot be lowered to {factor}")
     if request.maintenance is not None:
         before.check_maintenance(request.maintenance, now_ms)
     given = {name: value for name in request.__struct_fields__ if (value := getattr(request, name)) is not None}
+    del given["only_raises"]
     if "frozen_shards" in given:
         given["frozen_shards"] = tuple(sorted(set(given["frozen_shards"])))
     return msgspec.structs.replace(before, **given)

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from cluster.errors import InvalidRequest
 from cluster.foundation.access import AccessChange
 from cluster.shard.model.settings import NEWER, SETTINGS, SpaceSettings
 
@@ -35,6 +36,8 @@ class Configure(Struct, forbid_unknown_fields=True, frozen=True):
     """Sent only with log version 5."""
     page_spaces: Annotated[tuple[Annotated[str, Meta(max_length=300)], ...], Meta(max_length=1000)] | UnsetType | None = UNSET
     """Sent only with log version 6."""
+    expected_history_days: Number | UnsetType | None = UNSET
+    """The value from which the change of `history_days` was planned. Sent only with log version 9."""
 
 
 def needs_newer_nodes(request: Configure) -> bool:
@@ -43,9 +46,15 @@ def needs_newer_nodes(request: Configure) -> bool:
 
 
 def decide(request: Configure, known: tuple[SpaceSettings, ...], by: str, now_ms: int) -> tuple[SpaceSettings, ...]:
-    """Return the settings of all spaces after a request, sorted by space, or the same object if nothing changes."""
+    """Return the settings of all spaces after a request, sorted by space, or the same object if nothing changes.
+
+    Raises InvalidRequest if the request expects another retention.
+    """
     by_space = {each.space: each for each in known}
     before = by_space.get(request.space, SpaceSettings(request.space))
+    if request.expected_history_days not in (UNSET, before.history_days):
+        raise InvalidRequest("history_days was changed concurrently; review it, and try again")
+
     given = {name: getattr(request, name) for name in SETTINGS}
     changed = {name: value for name, value in given.items() if value is not UNSET and value != getattr(before, name)}
     if not changed:

@@ -8,8 +8,10 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 
 from cluster.errors import RejectedError
+from cluster.foundation.consent import consenting
 from cluster.foundation.suggestions import moot
 from cluster.tools.transfer.calls import Admin, Report, insist
 
@@ -29,7 +31,7 @@ async def apply_settings(admin: Admin, space: str, wanted: Mapping[str, str], re
         cause = "the space already existed"
         if is_new and name not in present:
             try:  # one at a time, because some need the operator role
-                await insist(admin, "ConfigureSpace", space=space, settings={name: value}, reason="import")
+                await consenting(partial(insist, admin), "ConfigureSpace", space=space, settings={name: value}, reason="import")
                 continue
             except RejectedError as error:
                 cause = error.message

@@ -9,7 +9,7 @@ import pytest
 from cluster.documents.deploy.bundle import code_hash, from_path, from_source
 from cluster.errors import InvalidBundle, PermissionDenied, UnknownSpace
 from cluster.foundation.command_errors import Exit
-from tests.cli.plans import planned
+from tests.cli.plans import answering, planned
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
 from tests.stored_bundles import stored
@@ -314,3 +314,17 @@ def test_all_that_the_cluster_finds_exposed_is_listed_before_anything_is_deploye
     assert (checked.code, cluster.code) == (Exit.DONE, {})
     assert cluster.moot(f"{command} --force --json").json["warnings"] == exposed
     assert sorted(cluster.code) == spaces
+
+
+def test_a_shorter_history_of_an_existing_space_is_confirmed_with_the_code(cluster, monkeypatch):
+    cluster.write_wiki("settings.wiki.history_days = 1")
+    plan = planned(history=["old commands go"])
+    cluster.answers["GetPlan"] = plan
+    cluster.answers["DeploySpace"] = lambda request: cluster._deploy(request) | {"space": {"deployments": 1}}
+    assert cluster.moot("deploy --json --force --drop-fields").json["error"]["next"].endswith("pass --drop-history")
+    assert cluster.code == {}
+
+    cluster.dropped = ["title"]
+    questions = answering(monkeypatch, True)
+    assert (cluster.moot("deploy").code, len(questions)) == (Exit.DONE, 1)
+    assert [each.consent for each in cluster.asked("ConfigureSpace") if each.space == "wiki"] == [plan["plan"]["digest"]]

@@ -60,7 +60,7 @@ async def test_pages_may_be_public(node: ScriptedNode, tmp_path: Path) -> None:
 
 
 async def test_users_may_log_in_at_a_provider(node: ScriptedNode, tmp_path: Path) -> None:
-    """Files are as people save them. Keycloak gives the audience `account` to everybody."""
+    """Files are as people save them."""
     keys = json.dumps({"keys": [jwk(ec_key(), "one", "ES256")]})
     (tmp_path / "keys.json").write_bytes(keys.encode("utf-16"))
     (tmp_path / "wrong.json").write_text("[]")
@@ -84,7 +84,6 @@ async def test_users_may_log_in_at_a_provider(node: ScriptedNode, tmp_path: Path
     pages = ("--client-id", "chat-web", "--pages-reach", "https://a.example,https://b.example")
     done = await typed(node, tmp_path, *asked, "--audience", "chat", *pages)
     assert (done.code, "login.example" in done.out, done.err) == (Exit.DONE, True, "")
-    assert "audience mapper" in (await typed(node, tmp_path, *asked, "--audience", "account")).err
     request = node.asked("AddAuthority")[0]
     assert (request["issuer"], request["audience"]) == ("https://login.example", "chat")
     assert (request["client_id"], request["reach"]) == ("chat-web", ["https://a.example", "https://b.example"])
@@ -112,8 +111,8 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     add = ("authority", "add", "acme", "--issuer", "https://login.example", "--audience", "web")
     for option in ("--issuer", "--moved-from", "--keys", "--ca", "--client-id", "--groups-claim"):
         assert f"only one {option}" in (await typed(node, tmp_path, *add, option, "a", option, "b")).err
-    await typed(node, tmp_path, *add, "--issuer", "https://last.example")
-    assert node.asked("AddAuthority")[-1]["issuer"] == "https://last.example"
+    split = await typed(node, tmp_path, *add, "--groups-claim", "roles", "--groups", "cn=a,ou=b")
+    assert ("use --group cn=a,ou=b" in split.err, node.asked("AddAuthority")) == (True, [])
 
     acme = {"name": "acme", "issuer": "https://login.example", "audience": "web", "groups": ["cn=a,ou=b"]}
     removed = [{"name": "email_if", "value": "hd"}, {"name": "groups", "value": "x y,z"}, {"name": "keys"}]
@@ -131,7 +130,6 @@ async def test_no_value_of_an_authority_is_lost_silently(node: ScriptedNode, tmp
     assert sent.items() <= node.asked("AddAuthority")[-1].items()
     assert done.out.splitlines()[:3] == ["removed: --email-if hd", "removed: --group 'x y,z'", "removed: --keys"]
     assert done.err == ""
-    assert "use --group cn=a,ou=b" in (await typed(node, tmp_path, *add, "--groups", "cn=a,ou=b")).err
     listed = (await typed(node, tmp_path, "access", "list")).out
     assert ("web, app" in listed, '"cn=a,ou=b"' in listed) == (True, True)
 

@@ -26,7 +26,7 @@ async def test_settings_are_sent_as_they_were_typed_and_shown(node: ScriptedNode
     done = (await typed(node, tmp_path, "space", "settings", "chat", *change)).json
     assert (done["changed"], done["settings"]) == (True, {"steps_max": 5000, "history_days": None})
     asked = {"steps_max": '"5000"', "history_days": "null"}
-    assert node.asked("ConfigureSpace") == [{"space": "chat", "settings": asked, "reason": "open to all"}]
+    assert node.asked("ConfigureSpace") == [{"space": "chat", "settings": asked, "reason": "open to all", "consent": ""}]
     for wrong in (("--set", "steps_max"), ("--set", "steps_max=5000", "--reset", "steps_max")):
         assert (await typed(node, tmp_path, "space", "settings", "chat", *wrong)).code == 2
     assert len(node.asked("ConfigureSpace")) == 1

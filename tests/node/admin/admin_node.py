@@ -46,6 +46,7 @@ class Node:
         self.context = cast(
             AdminContext,
             SimpleNamespace(
+                cluster_id="c1",
                 core=SimpleNamespace(
                     node="n1",
                     metadata=self,
@@ -81,8 +82,12 @@ class Node:
     async def wait_for_version(self, version: int) -> None:
         assert self.cluster.instance.metadata.version == version
 
+    async def add_authority(self, request: Row, *, consents: bool = False) -> Row:
+        prepared = await access.prepare_authority(self.context, request)
+        return await prepared.run(prepared.plan.digest if consents else request["consent"])
+
     async def add(self, name: str = "staff") -> Row:
-        return await access.add_authority(self.context, full_request("AddAuthority", name=name, reason="people"))
+        return await self.add_authority(full_request("AddAuthority", name=name, reason="people"))
 
     async def token(self, who: str, duration_ms: int = 60_000, *spaces: str) -> Row:
         request = {"principal": who, "duration_ms": duration_ms, "spaces": list(spaces)}

@@ -74,13 +74,13 @@ async def test_a_token_of_a_known_authority_and_what_its_user_needs() -> None:
 async def test_a_caller_without_a_token_is_the_only_user_of_an_anonymous_authority() -> None:
     node = Node()
     public = full_request("AddAuthority", name="public", anonymous=True, spaces=["chat"])
-    assert await access.add_authority(node.context, public) == {"changed": True}
+    assert await node.add_authority(public) == {"changed": True}
     shown = (await access.list_access(node.context, {}))["authorities"][0]
     assert (shown["anonymous"], shown["spaces"]) == (True, ["chat"])
     with pytest.raises(InvalidRequest, match="anyone@public"):
         await node.token("alice@public")
     with pytest.raises(InvalidRequest, match="issuer"):
-        await access.add_authority(node.context, public | {"issuer": "https://login.example"})
+        await node.add_authority(public | {"issuer": "https://login.example"})
 
 
 async def test_a_token_may_be_for_some_spaces_only() -> None:
@@ -159,7 +159,7 @@ async def test_a_removed_authority_keeps_its_name_reserved_and_loses_its_roles()
     assert listed["grants"] == [{"principal": "olga@staff", "role": "ROLE_OPERATOR", "space": ""}]
     with pytest.raises(InvalidRequest, match="signed by the cluster itself, and a name never goes to another issuer"):
         await access.decide(node.context, {"do": "add_anonymous", "name": "acme", "spaces": ["chat"]})
-    await node.add("acme")
+    await node.add_authority(full_request("AddAuthority", name="acme"), consents=True)
     await access.remove_authority(node.context, removal)
     assert [each.name for each in node.current.removed_authorities] == ["acme"]
     with pytest.raises(InvalidPayload, match="the cluster's own"):

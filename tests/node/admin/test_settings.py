@@ -9,7 +9,7 @@ import pytest
 
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin.context import AdminContext
-from cluster.node.admin.settings import configure_space
+from cluster.node.admin.settings import prepare_settings
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
@@ -21,7 +21,7 @@ async def test_an_invalid_setting_is_rejected_before_it_is_committed(space: str,
     metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))  # nothing can be sent
     with pytest.raises(InvalidRequest, match=told):
-        await configure_space(context, {"space": space, "settings": settings, "reason": ""})
+        await prepare_settings(context, {"space": space, "settings": settings, "reason": ""})
 
 
 async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
@@ -49,8 +49,9 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
         context=SimpleNamespace(pacer=SimpleNamespace(wanted=set())),
     )
     system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
-    context = cast(AdminContext, SimpleNamespace(core=core, system_document=system))
-    answer = await configure_space(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
+    context = cast(AdminContext, SimpleNamespace(cluster_id="", core=core, system_document=system))
+    prepared = await prepare_settings(context, {"space": "chat", "settings": {"steps_max": "5000"}, "reason": ""})
+    answer = await prepared.run()
     assert (answer, sent) == ({"changed": True}, [CONFIGURE_CHANNEL])
 
 
@@ -62,4 +63,4 @@ async def test_a_value_that_python_cannot_read_is_refused_like_other_wrong_ones(
     metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name))
     context = cast(AdminContext, SimpleNamespace(core=SimpleNamespace(metadata=metadata)))
     with pytest.raises(InvalidSetting):
-        await configure_space(context, {"space": "chat", "settings": settings, "reason": ""})
+        await prepare_settings(context, {"space": "chat", "settings": settings, "reason": ""})

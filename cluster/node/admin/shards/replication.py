@@ -3,8 +3,8 @@
 The factor is a placement setting in the cluster metadata, which every release applies in the same way. Storing it moves
 nothing: the placement controller then adds the missing voters, as it does after the loss of a node.
 
-The system document accepts any factor, so the serving node validates the request against the latest metadata. If two operators
-request different factors at the same moment, the one that commits last applies.
+The serving node validates the request against the latest metadata. With log version 9, the system document compares the factors
+again, so that the later of two concurrent requests cannot lower the factor.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from cluster.foundation.config import REPLICATION_FACTORS
 from cluster.foundation.humanize import counted
 from cluster.gossip.messages import State
 from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.plans import precondition
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.draft import awaits_hosts
 
@@ -32,7 +33,9 @@ async def raise_replication_factor(context: AdminContext, request: Row) -> Row:
         return {"replication_factor": factor, "previous": previous, "changed": False}
 
     _check_nodes(context, factor)
-    answer = await context.system_document.decide("placement", {"replication_factor": factor})
+    answer = await context.system_document.decide(
+        "placement", {"replication_factor": factor, **precondition(context, only_raises=True)}
+    )
     return {"replication_factor": factor, "previous": previous, "changed": answer["changed"]}
 
 

@@ -10,6 +10,7 @@ from cluster.errors import InvalidRequest, TooFewNodes
 from cluster.gossip.messages import State
 from cluster.node.admin.shards.replication import is_awaiting_hosts, raise_replication_factor
 from cluster.shard.map.nodes import MembershipState
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.shard.system.node_commands import MAP, place
 from tests.shard.system.system_commands import code, fresh, run
 
@@ -61,6 +62,20 @@ async def test_a_node_with_outdated_metadata_does_not_lower_the_factor():
     with pytest.raises(InvalidRequest, match="is 5, and cannot be lowered to 3"):
         await node.replicate(3)
     assert node.factor == 5
+
+
+@pytest.mark.parametrize(("log_version", "factor"), [(8, 3), (9, 5)])
+async def test_a_concurrent_request_cannot_lower_the_factor_once_the_upgrade_is_finished(monkeypatch, log_version, factor):
+    async def commit_late(channel, payload):
+        node.commit("placement", replication_factor=5)
+        node.commit(channel, **payload)
+        return {"changed": True}
+
+    monkeypatch.setattr(ClusterMetadata, "log_version", log_version)
+    node = Node("abcde", 1)
+    node.decide = commit_late
+    await node.replicate(3)
+    assert node.factor == factor
 
 
 @pytest.mark.parametrize("factor", [0, 2, 4, 9])
