@@ -13,6 +13,7 @@ nodes.py           cluster membership and placement settings
 access.py          keys, authorities, roles and invitations of a secure cluster
 restrictions.py    the restrictions of an authority, which only consent may lift
 recoveries.py      recovery of shards from quorum loss
+known_access.py    the revocations and deletions that outlast such a recovery
 balances.py        prepaid quotas of spaces
 settings.py        per-space settings
 hosts.py           host names of spaces
