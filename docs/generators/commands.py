@@ -26,6 +26,9 @@ _HEAD: Final = """\
 # CLI reference
 
 This page lists every command of `moot` with its arguments and options. `make pages` generates it from the output of `--help`.
+
+A command that Moot suggests can be pasted into a shell: keys are quoted, and it repeats the options with which you selected the
+cluster. Replace words in capitals. The value of `--token-command` is shown as `COMMAND`, because it may contain a secret.
 """
 _SHARED: Final = """\
 ## Common options
