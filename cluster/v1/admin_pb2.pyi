@@ -5461,6 +5461,7 @@ class ExportedDocument(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     FROZEN_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    FAILURES_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     """The document's key."""
     code_hash: _builtins.bytes
@@ -5471,6 +5472,8 @@ class ExportedDocument(_message.Message):
     """Whether the document is frozen until an operator repairs it."""
     problem: _builtins.str
     """Why the document cannot be exported. If set, the only other field is `key`."""
+    failures: _builtins.bytes
+    """The document's failed commands, as JSON for `ImportedDocument`. Empty if it has none."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the state."""
@@ -5484,10 +5487,11 @@ class ExportedDocument(_message.Message):
         state: _builtins.bytes = ...,
         frozen: _builtins.bool = ...,
         problem: _builtins.str = ...,
+        failures: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "frozen", b"frozen", "key", b"key", "position", b"position", "problem", b"problem", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "failures", b"failures", "frozen", b"frozen", "key", b"key", "position", b"position", "problem", b"problem", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5617,6 +5621,7 @@ class ImportedDocument(_message.Message):
     UPLOADS_FIELD_NUMBER: _builtins.int
     ARGUMENTS_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
+    FAILURES_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     """The document's key."""
     state: _builtins.bytes
@@ -5633,6 +5638,8 @@ class ImportedDocument(_message.Message):
     """The constructor's arguments, as a JSON object."""
     consent: _builtins.str
     """The digest of the `ImportResult.plan` that the caller accepts."""
+    failures: _builtins.bytes
+    """The failed commands, from `ExportedDocument`."""
     @_builtins.property
     def uploads(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The upload ID of each large file that the state references, by hash."""
@@ -5648,10 +5655,11 @@ class ImportedDocument(_message.Message):
         uploads: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         arguments: _builtins.bytes = ...,
         consent: _builtins.str = ...,
+        failures: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "code_hash", b"code_hash", "consent", b"consent", "frozen", b"frozen", "index", b"index", "key", b"key", "state", b"state", "uploads", b"uploads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "code_hash", b"code_hash", "consent", b"consent", "failures", b"failures", "frozen", b"frozen", "index", b"index", "key", b"key", "state", b"state", "uploads", b"uploads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5907,7 +5915,9 @@ class RestoreDocumentRequest(_message.Message):
     thaw: _builtins.bool
     """Without `create`: as in `RepairDocumentRequest`."""
     with_alarms: _builtins.bool
-    """Whether the state's alarms replace those of the document, except for the alarms of flows. None may be overdue."""
+    """Whether the state's alarms replace those of the document, including failed ones, except for the alarms of flows. None
+    may be overdue.
+    """
     without_alarms: _builtins.bool
     """As in `ForkDocumentRequest`."""
     consent: _builtins.str
@@ -5918,7 +5928,7 @@ class RestoreDocumentRequest(_message.Message):
 
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
-        """With `create`: as in `ForkDocumentRequest`."""
+        """As in `ForkDocumentRequest`. If `source` is the document itself, `with_alarms` keeps the alarms that had failed by then."""
 
     @_builtins.property
     def expected(self) -> _documents_pb2.Position:
@@ -6238,7 +6248,7 @@ class ListedFailure(_message.Message):
     time_ms: _builtins.int
     """The time of that failure, in Unix milliseconds."""
     kind: _builtins.str
-    """What failed: `alarm`, `answer`, `disconnect`, `link` or `message`."""
+    """What failed: `alarm`, `answer`, `disconnect`, `link` or `message`. The kind `unknown` is a message that may or may not have run."""
     channel: _builtins.str
     """The handler, which for a message is that of its target. Built-in channels start with a hyphen."""
     peer: _builtins.str
@@ -6246,8 +6256,8 @@ class ListedFailure(_message.Message):
     error_id: _builtins.str
     """The ID of the error, for `ListSpaceErrors`."""
     dropped: _builtins.int
-    """If not 0, the number of failed commands that exceeded the document's limit or were erased with its history. They can only be
-    dismissed, and only `key`, `position` and `time_ms` are set, from the latest of them.
+    """If not 0, the number of failed commands that exceeded the document's limit, outlived it, or were erased with its history. They
+    can only be dismissed, and only `key`, `position` and `time_ms` are set, from the latest of them.
     """
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
@@ -6282,8 +6292,14 @@ class ResolveFailureRequest(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     POSITION_FIELD_NUMBER: _builtins.int
     DISMISS_FIELD_NUMBER: _builtins.int
+    NOT_RUN_FIELD_NUMBER: _builtins.int
+    RESULT_FIELD_NUMBER: _builtins.int
     dismiss: _builtins.bool
     """Whether to forget the failure instead of repeating its command."""
+    not_run: _builtins.bool
+    """For the kind `unknown`: the message did not run. Its `then` handler receives no result. Without one, it is sent again."""
+    result: _builtins.str
+    """For the kind `unknown`: the message ran and returned this JSON value, which its `then` handler receives."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -6298,10 +6314,12 @@ class ResolveFailureRequest(_message.Message):
         document: _documents_pb2.Document | None = ...,
         position: _documents_pb2.Position | None = ...,
         dismiss: _builtins.bool = ...,
+        not_run: _builtins.bool = ...,
+        result: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dismiss", b"dismiss", "document", b"document", "position", b"position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dismiss", b"dismiss", "document", b"document", "not_run", b"not_run", "position", b"position", "result", b"result"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

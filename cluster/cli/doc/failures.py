@@ -10,6 +10,7 @@ import typer
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.output import changing, if_json, out, say, table
 from cluster.client import Client
+from cluster.documents.execution.unattended import UNKNOWN
 from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, RejectedError, UnknownFailure
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
@@ -27,16 +28,24 @@ def failures(
     target: Annotated[str, typer.Argument(help="A space, or one document as SPACE/KEY.", metavar="SPACE|SPACE/KEY")],
     repeat: Annotated[bool, typer.Option("--repeat", help="Run the failed commands again.")] = False,
     dismiss: Annotated[bool, typer.Option("--dismiss", help="Forget the failed commands without running them.")] = False,
+    ran: Annotated[
+        str | None,
+        typer.Option("--ran", help="State that the messages with an unknown outcome ran, with this result.", metavar="JSON"),
+    ] = None,
+    not_run: Annotated[bool, typer.Option("--not-run", help="State that those messages did not run.")] = False,
     at: Annotated[str, typer.Option("--at", help="Only the document's failure at this position.", metavar="EPOCH.INDEX")] = "",
     who: AsPrincipal = "",
 ) -> Exit:
     """List, repeat or dismiss failed alarms and other commands that nobody retries.
 
     A document keeps such a failure, and `moot status` warns of it, until you repeat or dismiss it. Both are recorded in the
-    history. A repeat runs the space's current code on the document's current state, so deploy a fix first, and dismiss what is
-    out of date. Each document's failures are repeated in order, and one that fails again stays listed.
+    history. A repeat runs the space's current code on the document's current state, so deploy a fix first. Each document's
+    failures are repeated in order, and one that fails again stays listed. One whose alarm is cancelled or replaced disappears.
 
-    Exit codes: 0 success. 1 some failures remain after --repeat or --dismiss. 2 invalid usage. 3 no node is reachable. 4 no
+    A message with an unknown outcome is not repeated. Check its target, and use --ran or --not-run, which the sender's `then`
+    handler then hears. A message without that handler is sent again by --not-run.
+
+    Exit codes: 0 success. 1 some failures could not be resolved. 2 invalid usage. 3 no node is reachable. 4 no
     such space or document, or the cluster's upgrade is unfinished. 5 outcome unknown: retry, which is safe.
 
     Example: moot doc failures duels --repeat
@@ -45,8 +54,12 @@ def failures(
     key = ""
     if "/" in target:
         space, key = document_of(target)
-    if repeat and dismiss:
-        raise WrongUsage("--repeat and --dismiss exclude each other")
+    options = {"--repeat": repeat, "--dismiss": dismiss, "--ran": ran is not None, "--not-run": not_run}
+    actions = [name for name, is_given in options.items() if is_given]
+    if len(actions) > 1:
+        raise WrongUsage(f"{' and '.join(actions)} exclude each other")
+    if ran == "":
+        raise WrongUsage("--ran needs a JSON value, such as null")
     if at and not key:
         raise WrongUsage("--at needs a document: SPACE/KEY")
 
@@ -56,8 +69,10 @@ def failures(
             rows = [row for row in rows if _position_text(row) == at]
             if not rows:
                 raise UnknownFailure(f"{target} has no failed command at {at}")
-        if repeat or dismiss:
-            await _resolve_all(client, space, rows, dismiss=dismiss)
+        elif ran or not_run:
+            rows = [row for row in rows if row["kind"] == UNKNOWN]
+        if actions:
+            await _resolve_all(client, space, rows, {"dismiss": dismiss, "not_run": not_run, "result": ran or ""})
         return rows
 
     rows = cluster.call(work, who)
@@ -92,7 +107,7 @@ def _row(listed: Any) -> Row:
     }
 
 
-async def _resolve_all(client: Client, space: str, rows: list[Row], *, dismiss: bool) -> None:
+async def _resolve_all(client: Client, space: str, rows: list[Row], order: Row) -> None:
     """Repeat or dismiss the failures, in order within each document, and add the results to their rows."""
     by_key: dict[str, list[Row]] = {}
     for row in rows:
@@ -102,7 +117,7 @@ async def _resolve_all(client: Client, space: str, rows: list[Row], *, dismiss: 
     async def work() -> None:
         for document in documents:
             for row in document:
-                row |= await _resolve(client, space, row, dismiss=dismiss)
+                row |= await _resolve(client, space, row, order)
 
     workers = [asyncio.ensure_future(work()) for _ in range(AT_ONCE)]
     try:
@@ -112,20 +127,20 @@ async def _resolve_all(client: Client, space: str, rows: list[Row], *, dismiss: 
             worker.cancel()
 
 
-async def _resolve(client: Client, space: str, row: Row, *, dismiss: bool) -> Row:
+async def _resolve(client: Client, space: str, row: Row, order: Row) -> Row:
     """Repeat or dismiss one failure, and return the result. Raises ClusterError if the outcome is unknown."""
-    if row["dropped"] and not dismiss:
+    if row["dropped"] and not order["dismiss"]:
         return {"result": "skipped", "error": "they can only be dismissed"}
     document = {"space": space, "key": row["key"]}
     try:
-        await client.admin("ResolveFailure", document=document, position=row["position"], dismiss=dismiss)
+        await client.admin("ResolveFailure", document=document, position=row["position"], **order)
     except (UnknownFailure, DocumentDeleted):
         return {"result": "gone"}
     except RejectedError as error:
         return {"result": "skipped", "error": error.message}
     except AnsweredError as error:
         return {"result": "failed", "error": _describe(error)}
-    if dismiss:
+    if order["dismiss"]:
         return {"result": "dismissed"}
     return {"result": "repeated"}
 
@@ -142,7 +157,7 @@ def _position_text(row: Row) -> str:
 def _what(row: Row) -> str:
     if row["dropped"]:
         return f"{counted(row['dropped'], 'command')}, not kept"
-    words = [row["kind"]]
+    words = ["unknown outcome of" if row["kind"] == UNKNOWN else row["kind"]]
     if not row["channel"].startswith("-"):
         words.append(row["channel"])
     if row["peer"]:
@@ -170,5 +185,7 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
         if count := sum(row["dropped"] or 1 for row in rows if row["result"] == result):
             outcome = "already resolved" if result == "gone" else result
             say(f"{counted(count, 'failed command')} {outcome}")
-    if remaining:
+    if any(row["kind"] == UNKNOWN for row in remaining):
+        say("check whether each message with an unknown outcome ran at its target, then use --ran or --not-run", "dim")
+    if any(row["kind"] != UNKNOWN for row in remaining):
         say("fix the cause, then use --repeat, or --dismiss", "dim", hint=moot("space errors", space))

@@ -14,8 +14,10 @@ from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.roles import Roles, assuming, roles_given, roles_json, say_unknown
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
+from cluster.client import Client
 from cluster.documents.execution.copied_state import alarms_in
 from cluster.documents.handlers.identities import IDENTITIES_FIELD
+from cluster.errors import RejectedError
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
@@ -74,6 +76,7 @@ def fork(
 
     result: dict[str, Any]
     alarms_left = 0
+    failures_left = 0
     if target is not None:
         with reading():
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
@@ -84,10 +87,12 @@ def fork(
             message = "the state has alarms, which may end the roles that @on.identify granted, and a view lacks them"
             next_step = "omit --as, write the view to a file with --output, or add --without-alarms if they end none"
             raise WrongUsage(message, state="nothing was sent", next_step=next_step)
+        if not Path(source).is_file():
+            failures_left = cluster.call(lambda client: _count_failures(client, snapshot))
         restorer = partial(Restorer, with_alarms=with_alarms, without_alarms=without_alarms)
         created = cluster.call(lambda client: restorer(client.admin).create(target, snapshot)).position
         assert created is not None, "a real run has a position"
-        result = {"to": str(target), "made": position_json(created), "alarms_left": alarms_left}
+        result = {"to": str(target), "made": position_json(created), "alarms_left": alarms_left, "failures_left": failures_left}
         text = f"{target} begins at {created} as {forked['document']} was"
     else:
         assert output is not None, "there is --output or --to"
@@ -103,6 +108,7 @@ def fork(
     if_json(result)
     say(text)
     say_alarms_left(alarms_left)
+    say_failures_left(failures_left)
     say_unknown(roles)
     if left_out:
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
@@ -118,6 +124,21 @@ def say_alarms_left(count: int) -> None:
     """Warn that a restore or fork omits some alarms of its state."""
     if count:
         say(f"left behind: {counted(count, 'alarm')} of that state; to restore alarms too, use --with-alarms", "yellow")
+
+
+def say_failures_left(count: int) -> None:
+    """Warn that a copy lacks the failed commands of its original."""
+    if count:
+        say(f"left behind: {counted(count, 'failed command')}, which only the original can repeat", "yellow")
+
+
+async def _count_failures(client: Client, snapshot: Snapshot) -> int:
+    """Count the failed commands that a document has kept since before one of its states."""
+    try:
+        page: Any = await client.admin("ListFailures", space=snapshot.source.space, key=snapshot.source.key)
+    except RejectedError:  # a fork needs only the history
+        return 0
+    return sum(each.dropped or 1 for each in page.failures if each.position.index <= snapshot.position.index)
 
 
 def snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:

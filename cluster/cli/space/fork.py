@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import Cluster, open_client, run
-from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left
+from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, say_failures_left
 from cluster.cli.output import changing, err, if_json, progress, say, styled
 from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
@@ -91,9 +91,20 @@ def fork(
     count, results = run(_fork_space(access, cluster, name, to, with_alarms=with_alarms, without_alarms=without_alarms))
     left_out = {key: result.cause for key, result in results.items() if result.outcome == "failed"}
     alarms_left = sum(result.alarms_left for result in results.values())
-    if_json({"space": name, "to": to, "documents": count, "left_out": left_out, "alarms_left": alarms_left})
+    failures_left = sum(result.failures_left for result in results.values())
+    if_json(
+        {
+            "space": name,
+            "to": to,
+            "documents": count,
+            "left_out": left_out,
+            "alarms_left": alarms_left,
+            "failures_left": failures_left,
+        }
+    )
     say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
     say_alarms_left(alarms_left)
+    say_failures_left(failures_left)
     for key, why in left_out.items():
         say(f"{name}/{key} is left out: {why}", "yellow")
     return Exit.NO if left_out else Exit.DONE
@@ -184,7 +195,14 @@ async def _copy_document(past: Client, restorer: Restorer, name: str, to: str, k
     record = await used_record(past, name, key, codes)
     if record.code_hash not in codes:
         return Result("failed", cause="it has older code, because it is frozen or its upgrade failed")
-    snapshot = Snapshot(DocumentId(name, key), Position(record.epoch, record.index), record.code_hash, record.state, past.admin)
+    snapshot = Snapshot(
+        DocumentId(name, key),
+        Position(record.epoch, record.index),
+        record.code_hash,
+        record.state,
+        past.admin,
+        failed=record.failed,
+    )
     try:
         return await restorer.create(DocumentId(to, key), snapshot)
     except DocumentExists:

@@ -14,7 +14,7 @@ import typer
 
 from cluster.cli.backup.commands import moment_ms
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, open_client
-from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, snapshot_at
+from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, say_failures_left, snapshot_at
 from cluster.cli.doc.history import warn
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
@@ -114,6 +114,7 @@ def restore(
     summary = ", ".join(f"{count:,} {what.replace('_', ' ')}" for what, count in totals.items() if count)
     say(f"{'dry run of ' if dry_run else ''}{name}: {summary or 'no documents'}")
     say_alarms_left(sum(row["alarms_left"] for row in results.rows))
+    say_failures_left(sum(row["failures_left"] for row in results.rows))
     return Exit.NO if counts["failed"] else Exit.DONE
 
 
@@ -144,6 +145,7 @@ class _Results:
         fields = [each["path"].removeprefix("/") for each in result.patch]
         row: dict[str, Any] = {"document": str(document), "outcome": result.outcome, "fields": fields, "cause": result.cause}
         row["alarms_left"] = result.alarms_left
+        row["failures_left"] = result.failures_left
         self.rows.append(row)
         self._append(json.dumps(row | {"source": self._source}) + "\n")
         line = ": ".join(filter(None, (str(document), result.outcome, result.cause or ", ".join(fields))))

@@ -11,10 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.documents.runtime import Call
+from cluster.errors import InvalidRequest
+from cluster.shard.model.decoders import of_json
 
 KEPT_BYTES_MAX: Final = 1024 * 1024
 """The limit for one document. Every checkpoint includes the record, and a thaw must carry that checkpoint through the log."""
@@ -107,3 +110,14 @@ class FailedCommands(Struct, array_like=True, frozen=True):
 
 
 NO_FAILURES: Final = FailedCommands()
+_decode: Final = of_json(FailedCommands, InvalidRequest, "invalid failed commands")
+
+
+def encode_failures(failed: FailedCommands) -> bytes:
+    """Return a record as an export has it: JSON, or nothing if it is empty."""
+    return msgspec.json.encode(failed) if failed else b""
+
+
+def decode_failures(exported: bytes) -> FailedCommands:
+    """The inverse of `encode_failures`. Raises InvalidRequest."""
+    return (exported and _decode(exported)) or NO_FAILURES

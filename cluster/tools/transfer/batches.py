@@ -52,7 +52,7 @@ class ImportBatcher:
 
     async def add(self, line: int, document: Imported) -> None:
         """Buffer the document from this line of the input."""
-        size = len(document.get("state") or document["arguments"])
+        size = len(document.get("state") or document["arguments"]) + len(document.get("failures", b""))
         if len(self._waiting) >= self._documents_max or self._bytes + size > BATCH_BYTES:
             await self._dispatch()
         self._waiting.append((line, document))

@@ -18,10 +18,11 @@ from msgspec import Meta, Raw, Struct
 
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.command_errors import WrongUsage
+from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.tools.transfer.text_input import bad_input, lines_of
 
 FORMAT: Final = 2
-"""The version of new exports. Version 1 differs only in that it has no retired keys."""
+"""The version of new exports. Version 1 differs only in that it has no retired keys or failed commands."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024
 """The files of one document are buffered in memory up to this size, and in a temporary file beyond it."""
 
@@ -58,6 +59,7 @@ class Document(Record, frozen=True, tag="document"):
     code: Hash
     state: Raw
     frozen: bool = False
+    failures: FailedCommands = NO_FAILURES
 
 
 class Omitted(Record, frozen=True, tag="omitted"):

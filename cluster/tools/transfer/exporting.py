@@ -17,6 +17,7 @@ from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
 from cluster.shard.apply.imports import RETIRED
+from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.calls import Admin, Report, insist
@@ -115,13 +116,13 @@ class _DocumentWriter:
         code = document.code_hash.hex()
         at = document.position
         state = document.state
-        self._out.write(
-            line_of(Document(document.key, at.epoch, at.index, code, Raw(state_json.encode(state)), document.frozen))
-        )
+        failed = decode_failures(document.failures)
+        record = Document(document.key, at.epoch, at.index, code, Raw(state_json.encode(state)), document.frozen, failed)
+        self._out.write(line_of(record))
         self.used.add(code)
         self._report.transferred += 1
         if waits_of(state).sends:
-            self._report.on_note(f"{self._space}/{document.key} has messages in flight, which an import will not send again")
+            self._report.on_note(f"{self._space}/{document.key} has messages in flight, whose outcomes an import leaves to you")
 
     async def _write_files(self, key: str, files: dict[str, int]) -> None:
         """Write all files of a document, or none of them."""

@@ -14,6 +14,7 @@ from cluster.documents.state.values.blob import UPLOAD_DIGITS
 from cluster.errors import RejectedError, UploadLost
 from cluster.ids import check_key
 from cluster.shard.apply.imports import RETIRED, check_size
+from cluster.shard.model.failed_commands import encode_failures
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
@@ -89,7 +90,8 @@ def _convert_record(record: Document) -> Imported:
     state = state_json.decode(bytes(record.state))
     check_size(state)
     code_hash = bytes.fromhex(record.code)
-    return {"key": record.key, "index": record.index, "code_hash": code_hash, "state": state, "frozen": record.frozen}
+    document = {"key": record.key, "index": record.index, "code_hash": code_hash, "state": state, "frozen": record.frozen}
+    return document | {"failures": encode_failures(record.failures)}
 
 
 async def _upload(admin: Admin, document: dict[str, str], chunks: IO[bytes], entropy: Callable[[int], bytes]) -> dict[str, str]:

@@ -22,6 +22,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.copied_state import StoredAlarm, accepts_claims, alarms_in, disarm
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.execution.unattended import ALARM
 from cluster.documents.execution.upgrades import carry_over
 from cluster.documents.runtime import REPAIR_CHANNEL, Invocation, Renames
 from cluster.documents.seeds import SEED_BYTES
@@ -41,6 +42,7 @@ from cluster.errors import (
 )
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
+from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands, decode_failures
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.admin.versions import Versions
 from cluster.tools.transfer.calls import Admin, Backoff, insist
@@ -58,6 +60,7 @@ class Snapshot(NamedTuple):
 
     origin: the cluster that has the state's code and files, unless that is the cluster that is written to.
     seen_by: the principal to whose view the state is limited, if any.
+    failed: the document's failed commands, unless the state comes from its history.
     """
 
     source: DocumentId
@@ -66,6 +69,7 @@ class Snapshot(NamedTuple):
     state: bytes
     origin: Admin | None = None
     seen_by: str = ""
+    failed: FailedCommands = NO_FAILURES
 
 
 class Result(NamedTuple):
@@ -75,6 +79,7 @@ class Result(NamedTuple):
     patch: the fields that were replaced, with their new values.
     cause: why the document was skipped or has failed.
     alarms_left: how many alarms of the snapshot the document does not have.
+    failures_left: how many failed commands of the snapshot a new document does not have.
     """
 
     outcome: Outcome
@@ -82,6 +87,7 @@ class Result(NamedTuple):
     patch: Patch = []  # noqa: RUF012 - never modified
     cause: str = ""
     alarms_left: int = 0
+    failures_left: int = 0
 
 
 async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
@@ -91,7 +97,9 @@ async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
         raise UnknownDocument(f"{document} does not exist")
     if found[0].problem:
         raise DocumentFrozen(f"cannot read {document}: {found[0].problem}")
-    return Snapshot(document, _position(found[0]), found[0].code_hash, found[0].state)
+    return Snapshot(
+        document, _position(found[0]), found[0].code_hash, found[0].state, failed=decode_failures(found[0].failures)
+    )
 
 
 @dataclass(slots=True)
@@ -119,9 +127,8 @@ class Restorer:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
         left = self._alarms_left(snapshot, {})
         snapshot = await self._settle_alarms(target, snapshot)
-        fork = {"source": str(snapshot.source), "position": asdict(snapshot.position), "seen_by": snapshot.seen_by}
-        position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
-        return Result("created", position, alarms_left=left)
+        position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, seen_by=snapshot.seen_by)
+        return Result("created", position, alarms_left=left, failures_left=snapshot.failed.count)
 
     async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
         """Give an existing document the fields of a snapshot. Raises UnknownDocument or DocumentDeleted."""
@@ -191,7 +198,7 @@ class Restorer:
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         snapshot = await self._settle_alarms(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
-        changes_alarms = self.with_alarms and alarms_in(snapshot.state) != alarms_in(current.state)
+        changes_alarms = self.with_alarms and _has_other_alarms(current, snapshot)
         if not (patch or changes_alarms or self.thaw):
             return Result("unchanged", current.position, alarms_left=left)
         order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
@@ -243,6 +250,7 @@ class Restorer:
                 with suppress(FileGone):  # this cluster or its archive may still have it
                     await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
         order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
+        order |= {"source": str(snapshot.source), "position": asdict(snapshot.position)}
         order |= {"with_alarms": self.with_alarms, "dry_run": dry_run}
         answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), **order)
         return None if dry_run else _position(answer)
@@ -263,6 +271,14 @@ class Restorer:
 
 def _position(response: Any) -> Position:
     return Position(response.position.epoch, response.position.index)
+
+
+def _has_other_alarms(current: Snapshot, snapshot: Snapshot) -> bool:
+    """Whether a document's alarms differ from those of a snapshot, or one has failed that the snapshot does not know of."""
+    failed = [each.position[1] for each in current.failed.kept if each.call.kind == ALARM]
+    if snapshot.source == current.source:
+        failed = [index for index in failed if index > snapshot.position.index]
+    return bool(failed) or alarms_in(snapshot.state) != alarms_in(current.state)
 
 
 def _is_same(alarm: StoredAlarm, other: StoredAlarm | None) -> bool:

@@ -148,6 +148,16 @@ def test_a_fork_to_an_existing_document_names_it_in_the_next_step(cluster, histo
     monkeypatch.setattr(fork, "state_of", lambda *_: history)
     (bundle,) = history["bundles"].values()
     cluster.answers["GetBundle"] = {"bundle": base64.b64decode(bundle)}
+    cluster.answers["ListFailures"] = {}
     cluster.answers["RestoreDocument"] = DocumentExists("timer/ab already exists")
     done = cluster.moot("doc fork timer/a --to timer/ab --json")
     assert done.json["error"]["next"] == "read it: moot doc read timer/ab"
+
+
+def test_a_fork_counts_the_failures_that_its_state_had(cluster, history, monkeypatch):
+    monkeypatch.setattr(fork, "state_of", lambda *_: history)
+    (bundle,) = history["bundles"].values()
+    cluster.answers["GetBundle"] = {"bundle": base64.b64decode(bundle)}
+    cluster.answers["RestoreDocument"] = {"position": {"epoch": 1, "index": 3}}
+    cluster.answers["ListFailures"] = {"failures": [{"position": {"epoch": 1, "index": index}} for index in (2, 3)]}
+    assert "left behind: 1 failed command," in cluster.moot("doc fork timer/a --to timer/b --at 2").out

@@ -101,6 +101,8 @@ def test_a_position_selects_one_failure_which_somebody_else_may_have_resolved(cl
     ("words", "code", "message"),
     [
         ("duels --repeat --dismiss", Exit.USAGE, "--repeat and --dismiss exclude each other"),
+        ("duels --ran 1 --not-run", Exit.USAGE, "--ran and --not-run exclude each other"),
+        ("duels --ran=", Exit.USAGE, "--ran needs a JSON value, such as null"),
         ("duels --at 1.1 --dismiss", Exit.USAGE, "--at needs a document: SPACE/KEY"),
         ("duels/a --at 1.9 --dismiss", Exit.REFUSED, "duels/a has no failed command at 1.9"),
     ],
@@ -108,3 +110,14 @@ def test_a_position_selects_one_failure_which_somebody_else_may_have_resolved(cl
 def test_an_unclear_selection_resolves_nothing(cluster, words, code, message):
     done = cluster.moot(f"doc failures {words} --json")
     assert (done.code, done.json["error"]["message"], resolved(cluster)) == (code, message, [])
+
+
+@pytest.mark.parametrize(("words", "outcome"), [("--not-run", (True, "")), ("--ran 7", (False, "7"))])
+def test_an_outcome_is_stated_only_for_the_messages_that_lack_one(cluster, words, outcome):
+    cluster.answers["ListFailures"]["failures"].append(failure(4, kind="unknown", channel="pay", peer="purses/bob"))
+    assert "duels/a | 1.4 | 1970-01-01 00:01 | unknown outcome of pay (purses/bob)" in rows_in(
+        cluster.moot("doc failures duels").out
+    )
+    assert cluster.moot(f"doc failures duels {words}").code == Exit.DONE
+    (request,) = cluster.asked("ResolveFailure")
+    assert (request.position.index, request.not_run, request.result) == (4, *outcome)

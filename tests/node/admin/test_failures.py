@@ -111,6 +111,9 @@ async def test_a_request_for_failures_that_names_nothing_valid_is_refused():
             await admin.call("ListFailures", space=space, key=key)
     with pytest.raises(InvalidRequest, match="must specify the position"):
         await admin.call("ResolveFailure", document={"space": "tally", "key": "a"})
+    order = {"document": {"space": "tally", "key": "a"}, "position": {"epoch": 1, "index": 1}}
+    with pytest.raises(InvalidRequest, match="mutually exclusive"):
+        await admin.call("ResolveFailure", **order, dismiss=True, not_run=True)
 
 
 async def test_a_leader_refuses_to_list_documents_that_its_shard_does_not_have():
@@ -129,3 +132,16 @@ async def test_a_leader_lets_other_work_run_between_the_documents_that_it_lists(
     asyncio.get_running_loop().call_soon(ran.append, "other work")
     await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally", "a"))
     assert ran == ["other work"]
+
+
+async def test_a_page_ends_with_the_document_that_fills_it(monkeypatch):
+    monkeypatch.setattr(failures, "FAILURES_PER_PAGE", 2)
+    admin = Admin()
+    admin.client.create(*"abc")
+    cache = admin.core.replicas[1].cache
+    for key in "abc":
+        live = cache.unsaved["tally", key] = cache.get("tally", key)
+        live.failed = FAILED
+    first = await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally"))
+    second = await failures.find_failures_as_leader(admin.context, FindFailuresRequest(1, "tally", after=first.after))
+    assert [[each.key for each in page.failures] for page in (first, second)] == [["a", "b"], ["c"]]

@@ -1,4 +1,4 @@
-"""Tests that flows, links and frozen documents survive a transfer, and that invalid pending work is refused."""
+"""Tests that flows, links, failures and frozen documents survive a transfer, and that invalid pending work is refused."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import pytest
 from chaos.sim.admin_calls import call_admin
 from cluster.documents.deploy.bundle import from_source
 from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer.calls import Problem, Report
@@ -41,6 +42,15 @@ class Job(Document, on_missing="create"):
     @on.message
     def begin(self, ctx: Command, amount: int) -> None:
         ctx.start(self.work, amount)
+
+    @on.message
+    def check(self, ctx: Command) -> None:
+        ctx.after(timedelta(0), self.double)
+
+    @on.alarm
+    def double(self, ctx: Command) -> None:
+        assert self.done
+        self.done *= 2
 
     async def work(self, ctx: Command, amount: int) -> None:
         await ctx.sleep(timedelta(seconds=5))
@@ -112,3 +122,57 @@ async def test_an_invalid_alarm_refuses_only_its_document(change: dict[str, Any]
     (problem,) = (await Cluster().take(records)).problems
     assert (problem.line, problem.key) == (2, "a")
     assert problem.cause.startswith("invalid state")
+
+
+async def with_failed_alarm() -> tuple[list[Any], Any]:
+    """Return the export of a document whose alarm fails until its flow has finished, and the failures in it."""
+    source = await Cluster().begin("a")
+    await source.ask(Operation(1, Kind.SEND, "job", "a", "ann@acme", "check", b"{}"))
+    source.wait(1_000)
+    records = await source.export()
+    return records, records[1]["failures"]
+
+
+async def test_an_imported_failure_can_be_repeated_in_a_cluster_with_lower_epochs() -> None:
+    records, failures = await with_failed_alarm()
+    _, index = failures[0][0]["position"]
+    failures[0][0]["position"] = [1_000_001, index]
+    failures[1] = {"position": [1, index], "time_ms": 5, "count": 7}
+    target = await Cluster().take(records)
+    target.wait(10_000)
+
+    order = json.dumps({"position": [1, index]}).encode()
+    assert (await target.ask(Operation(1, Kind.REPEAT, "job", "a", "root@acme", payload=order))).failure is None
+    document = (await target.export())[1]
+    dropped = {"position": [1, records[1]["index"] + 1], "time_ms": 5, "count": 7}
+    assert (document["state"]["done"], document["failures"]) == (14, [[], dropped])
+
+
+@pytest.mark.parametrize(
+    ("change", "call"),
+    [
+        ({"position": [1, 99]}, {}),
+        ({"time_ms": -1}, {}),
+        ({}, {"kind": "other"}),
+        ({}, {"sender": "nobody"}),
+        ({}, {"arguments": "["}),
+        ({}, {"arguments": ""}),
+        ({}, {"kind": "message", "peer": "nowhere"}),
+        ({}, {"kind": "message", "peer": "job/b", "channel": "-delete"}),
+        ({}, {"kind": "message", "peer": "job/b", "defaults": "{"}),
+        ({}, {"refused": "x" * 1024 * 1024}),
+    ],
+)
+async def test_an_invalid_failure_refuses_its_document(change: dict[str, Any], call: dict[str, Any]) -> None:
+    records, failures = await with_failed_alarm()
+    failures[0][0].update(change)
+    failures[0][0]["call"].update(call)
+    (problem,) = (await Cluster().take(records)).problems
+    assert problem.cause.startswith("invalid failed commands")
+
+
+async def test_failures_are_not_imported_while_nodes_of_the_previous_release_may_run(monkeypatch) -> None:
+    records, _ = await with_failed_alarm()
+    monkeypatch.setattr(ClusterMetadata, "log_version", 8)
+    (problem,) = (await Cluster().take(records)).problems
+    assert "finish-upgrade" in problem.cause

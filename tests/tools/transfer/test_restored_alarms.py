@@ -169,6 +169,28 @@ async def test_a_state_that_differs_only_in_its_alarms_is_restored(timer):
     assert (outcomes, await timer.view()) == (["restored", "unchanged"], {"rung": []})
 
 
+@pytest.mark.parametrize(("with_alarms", "outcome", "kept"), [(False, "unchanged", 2), (True, "restored", 1)])
+async def test_restored_alarms_replace_only_the_failures_that_followed_the_state(timer, with_alarms, outcome, kept):
+    await timer.send("set", word="bug", ms=1_000)
+    timer.wait(2_000)
+    snapshot = await timer.snapshot()
+    await timer.send("set", word="bug", ms=1_000)
+    timer.wait(2_000)
+    failed = (await timer.snapshot()).failed.kept
+
+    outcomes = [(await timer.put_back(A, snapshot, with_alarms=with_alarms)).outcome for _ in range(2)]
+    assert (outcomes, (await timer.snapshot()).failed.kept) == ([outcome, "unchanged"], failed[:kept])
+    assert timer.replays(A)
+
+
+async def test_the_alarms_of_another_document_replace_all_failed_ones_and_a_fork_counts_those_it_lacks(timer):
+    await timer.send("set", word="bug", ms=1_000)
+    timer.wait(2_000)
+    assert (await timer.put_back(B, await timer.snapshot())).failures_left == 1
+    await timer.put_back(A, await timer.snapshot(B), with_alarms=True)
+    assert not (await timer.snapshot()).failed
+
+
 async def test_an_alarm_is_not_restored_under_an_id_that_the_document_may_generate(timer):
     await timer.send("set", B, word="own", ms=MINUTE_MS)
     for _ in range(3):

@@ -24,6 +24,8 @@ from cluster.shard.persistence import failing_documents
 from cluster.shard.persistence.cache import DocumentCache
 
 DOCUMENTS_PER_PAGE: Final = 16
+FAILURES_PER_PAGE: Final = 1_000
+"""A page ends with the document that reaches this number."""
 SHARDS_PER_PAGE: Final = 64
 """Most shards have no failures. A page covers many of them, but not so many that the call times out."""
 SPACES_SHOWN_MAX: Final = 100
@@ -102,6 +104,8 @@ async def find_failures_as_leader(context: AdminContext, request: FindFailuresRe
         elif request.key:
             raise UnknownDocument(f"{document} was never created")
         await asyncio.sleep(0)  # a checkpoint may be large
+        if len(failures) >= FAILURES_PER_PAGE:
+            return FindFailuresResponse(tuple(failures), key)
 
     after = ""
     if len(keys) == DOCUMENTS_PER_PAGE:
@@ -139,5 +143,10 @@ async def resolve_failure(context: AdminContext, request: Row, principal: str) -
     position = request["position"]
     if position is None:
         raise InvalidRequest("the request must specify the position of a failed command")
+    not_run = request.get("not_run", False)  # a gateway of release 0.8 omits this field and `result`
+    result = request.get("result", "")
+    if request["dismiss"] + not_run + bool(result) > 1:
+        raise InvalidRequest("`dismiss`, `not_run` and `result` are mutually exclusive")
+    order = FailureOrder((position["epoch"], position["index"]), not_run, result)
     kind = Kind.DISMISS if request["dismiss"] else Kind.REPEAT
-    return await send_order(context, kind, document, principal, FailureOrder((position["epoch"], position["index"])))
+    return await send_order(context, kind, document, principal, order)
