@@ -121,7 +121,7 @@ def test_machines_with_processes_and_a_router_are_recovered_and_restored(tmp_pat
 
         site.lose("n2", "n3")
         site.run(documented("moot shards recover --lost n2,n3 --dry-run"), lambda out: "n2, n2.2" in out and "n3, n3.2" in out)
-        site.run(documented("moot shards recover --lost n2,n3 --unsafe") + " --archive s3://backups/moot")
+        site.run(documented("moot shards recover --lost n2,n3 --unsafe"))
         site.check_serves(987654)
 
         site.run("moot status --json", lambda out: json.loads(out)["archive"]["complete"])
