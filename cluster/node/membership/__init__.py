@@ -6,7 +6,6 @@ stored_settings.py    compares the settings with the cluster in the data directo
 start_check.py        asks the peers whether this node may start
 required_version.py   sets the peer version that a cluster requires without an operator
 hosts.py              infers from their addresses which nodes share a host
-plain_cluster.py      the conditions for running without authentication
 credentials.py        loads or obtains the credentials of a node in a secure cluster
 shared_secrets.py     the rules for distributing rotated secrets
 data_directory.py     opens the data directory, and replaces a corrupt store

@@ -35,7 +35,6 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import ask_until_answered, named_addresses
 from cluster.node.membership.join_client import JoinResponse
-from cluster.node.membership.plain_cluster import check_may_be_plain
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode
@@ -54,6 +53,7 @@ from cluster.node.watchdogs.disk_space import DiskSpace
 from cluster.node.watchdogs.open_files import open_files, raise_limit
 from cluster.node.watchdogs.runaway_guard import RunawayGuard
 from cluster.node.watchdogs.stall_heartbeats import StallHeartbeater
+from cluster.router.auth.plain_cluster import check_may_be_plain
 from cluster.shard.storage.engine import Engine
 from cluster.shard.storage.memory import MemoryEngine
 
