@@ -19,7 +19,7 @@ from cluster.cli.local.project_workers import has_workers, project_workers
 from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervise_nodes
 from cluster.cli.output import command, if_json, note, out, print_line, say, suggest, table, wants_json
 from cluster.cli.selection import with_selection
-from cluster.cli.status.report import overview
+from cluster.cli.status.report import fetch_status, overview
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
 from cluster.documents.deploy.project import is_project
@@ -45,7 +45,6 @@ from cluster.tools.local.ports import reserve_preferred
 from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.status.readiness import wait_healthy
-from cluster.tools.status.status import overview_data
 from cluster.v1 import admin_pb2
 
 HEALTHY_TIMEOUT_S: Final = 60.0
@@ -306,7 +305,7 @@ async def _show(local: LocalCluster, page: LocalDashboard | None) -> None:
             while not stop.is_set():
                 local.refresh()
                 routes = [access.at(address) for address in local.addresses]
-                live.update(overview(await overview_data(routes, local), hint="Ctrl-C stops all nodes"), refresh=True)
+                live.update(overview(await fetch_status(routes, local), live_hint="Ctrl-C stops all nodes"), refresh=True)
                 await _pause(stop)
 
 

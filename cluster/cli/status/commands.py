@@ -13,8 +13,7 @@ from rich.live import Live
 
 from cluster.cli.cluster_calls import Cluster, document_of, run
 from cluster.cli.output import command, if_json, note, out, print_json, print_line, say, state, styled, table, wants_json
-from cluster.cli.selection import with_selection
-from cluster.cli.status.report import not_shown, overview, routers_table
+from cluster.cli.status.report import fetch_status, not_shown, overview, routers_table
 from cluster.cli.status.round_trips import round_trips_table
 from cluster.foundation.command_errors import Exit
 from cluster.tools.local.local_cluster import LocalCluster
@@ -87,21 +86,13 @@ def status(
     return Exit.DONE if data["settled" if wait_healthy else "healthy"] else Exit.NO
 
 
-async def _status(addresses: Sequence[NodeRoute], local: LocalCluster | None, copies: int | None = None) -> dict[str, Any]:
-    """Return `overview_data`, with next steps that select this cluster."""
-    data = await overview_data(addresses, local, copies)
-    for each in data["findings"] if data["reachable"] else [data]:
-        each["next"] = with_selection(each["next"])
-    return data
-
-
 async def _wait_until_settled(
     addresses: Sequence[NodeRoute], local: LocalCluster | None, timeout_s: float, copies: int | None
 ) -> dict[str, Any]:
     shown_s = time.monotonic()
     deadline = shown_s + timeout_s
     while True:
-        data = await _status(addresses, local, copies)
+        data = await fetch_status(addresses, local, copies)
         if data["settled"] or time.monotonic() >= deadline:
             return data
         if time.monotonic() >= shown_s + PROGRESS_S:
@@ -113,13 +104,13 @@ async def _wait_until_settled(
 async def _watch(addresses: Sequence[NodeRoute], local: LocalCluster | None) -> Exit:
     if wants_json():
         while True:
-            print_line(await _status(addresses, local))
+            print_line(await fetch_status(addresses, local))
             await asyncio.sleep(REFRESH_S)
     with Live(console=out, auto_refresh=False) as live:
         while True:
             if local is not None:
                 local.refresh()
-            live.update(overview(await _status(addresses, local), is_live=True), refresh=True)
+            live.update(overview(await fetch_status(addresses, local), live_hint="Ctrl-C ends this view"), refresh=True)
             await asyncio.sleep(REFRESH_S)
 
 

@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
 from cluster.cli.output import sign, state, styled, table
+from cluster.cli.selection import with_selection
 from cluster.cli.tables import indented
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable
 from cluster.foundation.humanize import counted, duration, size
+from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.status.finding import Finding
+from cluster.tools.status.status import Processes, overview_data
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
 CLOCK_BLUR_MS: Final = 100
 """Smaller clock offsets are noise: offsets are measured by heartbeats, whose responses can be delayed until the next one."""
 SEVERITY_STYLES: Final = {"error": "red", "warning": "yellow", "note": "cyan"}
+
+
+async def fetch_status(routes: Sequence[NodeRoute], local: Processes | None, copies: int | None = None) -> dict[str, Any]:
+    """Return `overview_data`, with next steps that select this cluster."""
+    data = await overview_data(routes, local, copies)
+    for each in data.get("findings", [data]):  # an unreachable cluster has a single next step
+        each["next"] = with_selection(each["next"])
+    return data
 
 
 def not_shown(data: dict[str, Any]) -> CommandFailed:
@@ -28,10 +39,11 @@ def not_shown(data: dict[str, Any]) -> CommandFailed:
     return Unreachable(next_step=f"{data['next']}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
 
 
-def overview(data: dict[str, Any], *, is_live: bool = False) -> RenderableType:
-    """Render the result of `overview_data` as text and tables.
+def overview(data: dict[str, Any], live_hint: str = "") -> RenderableType:
+    """Render the result of `fetch_status` as text and tables.
 
-    Next steps wrap only in a live view. A pasted command would end at the line break, and might lack its --dry-run.
+    live_hint: the last line of a view that is redrawn in place. Only there do next steps wrap: a pasted command would end at
+        the line break, and might lack its --dry-run.
     """
     if not data["reachable"]:
         errors = [indented(Text(f"  {address}: {error}", style="dim")) for address, error in data["errors"].items()]
@@ -52,9 +64,9 @@ def overview(data: dict[str, Any], *, is_live: bool = False) -> RenderableType:
     if data["failure_domains"]:
         parts += [Text(), _domains_table(data["failure_domains"])]
     if data["findings"]:
-        parts += [Text(), *_finding_lines(data["findings"], wraps=is_live)]
-    if is_live:
-        parts.append(Text("\nCtrl-C ends this view", style="dim"))
+        parts += [Text(), *_finding_lines(data["findings"], wraps=bool(live_hint))]
+    if live_hint:
+        parts.append(Text(f"\n{live_hint}", style="dim"))
     return Group(*parts)
 
 
