@@ -124,7 +124,7 @@ class Site:
 
     def _issue_other_tokens(self) -> None:
         self.auditor_token = self.nodes.operate("moot token create auditor@friends --ttl 1d").strip()
-        self._issue_context("balanced", f"{command(DEPLOYING, 'moot token create alice@friends')} --trust site")
+        self._issue_context("balanced", f"{command(DEPLOYING, 'moot token create alice@friends')} --trust site --force")
         for page, machine in ((WORKERS, self.worker), (METRICS, self.machines["prometheus"])):
             for line in block(page, "moot access grant"):
                 if line.startswith("moot token create"):

@@ -73,7 +73,7 @@ async def check_commands(node, key):
     for each in (key, f"{key}-copy"):
         assert (await node.member.read("rooms", each)).value == {"count": 1}
 
-    await node.json(f"doc log {name} --export history.json")
+    await node.json(f"doc log {name} --export history.json --force")
     verdict = await node.json(f"doc replay {name}")
     assert verdict["equal"]
     assert await node.json("doc replay history.json") == verdict

@@ -15,6 +15,7 @@ from cluster.cli.chaos.authored import load_chaos_test, show_outcomes
 from cluster.cli.chaos.topology import Bandwidth, Regions, parse_topology
 from cluster.cli.cluster_calls import run
 from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target, global_target
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
@@ -58,6 +59,7 @@ def live(
     report: Annotated[Path | None, typer.Option("--report", help="File to write an HTML report to.")] = None,
     regions: Regions = "",
     bandwidth: Bandwidth = None,
+    force: Overwrite = False,
 ) -> Exit:
     """Run a chaos test of your own document against real processes.
 
@@ -98,6 +100,7 @@ def live(
         planned = _draw_for(cluster, seed, seconds or SECONDS)
     else:
         planned = draw(seed, seconds or SECONDS)
+    check_writable(write or report, force=force)
     if write is not None:
         _write(write, planned.to_toml())
         only_text()

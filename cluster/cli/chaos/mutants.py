@@ -11,6 +11,7 @@ import typer
 
 from cluster.cli.chaos.sim import Jobs
 from cluster.cli.output import command, err, if_json, out, say, styled, table
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 
@@ -34,6 +35,7 @@ def mutants(
         Path | None, typer.Option("--resume", help="Earlier --output file to resume; only the missing mutants are tested.")
     ] = None,
     as_markdown: Annotated[bool, typer.Option("--markdown", help="Print a Markdown table.")] = False,
+    force: Overwrite = False,
 ) -> Exit:
     """Check that the simulator detects known bugs (mutants).
 
@@ -57,6 +59,7 @@ def mutants(
             f"there is no mutant {unknown[0]!r}; most mutants of 0.5.0 and earlier have been removed",
             next_step=f"choose another, such as {', '.join(get_close_matches(unknown[0], MUTANTS, cutoff=0))}, or omit --only",
         )
+    check_writable(output, force=force or resume is not None)
     began = time.monotonic()
     results, known = _results(output, resume, SeedRange(first, seeds_max))
     left = [name for name in names if name not in known]

@@ -26,6 +26,7 @@ from cluster.cli.output import (
     table,
     wants_json,
 )
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.client import Answer, Change, Client, Consistency
 from cluster.errors import DocumentExists, UnknownDocument
 from cluster.foundation.command_errors import WrongUsage
@@ -215,6 +216,7 @@ def blob(
     hash: Annotated[str, typer.Argument(help="Blob hash, as shown in the view.", metavar="HASH")],
     output: Annotated[Path, typer.Option("--output", "-o", help="Output file.")],
     who: AsPrincipal = "",
+    force: Overwrite = False,
 ) -> None:
     """Save a blob of a document to a file.
 
@@ -224,6 +226,7 @@ def blob(
     Example: moot doc blob album/wall 9f86d081884c7d65... --output wall.png --as alice@acme
     """
     target = document_of(document)
+    check_writable(output, force=force)
     found = cluster.call(lambda client: client.blob(target.space, target.key, hash), who)
     with named_file("write", output):
         output.write_bytes(found.data)

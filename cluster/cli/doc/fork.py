@@ -14,6 +14,7 @@ from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.roles import Roles, assuming, roles_given, roles_json, say_unknown
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.client import Client
 from cluster.documents.execution.copied_state import alarms_in
 from cluster.documents.handlers.identities import IDENTITIES_FIELD
@@ -43,6 +44,7 @@ def fork(
     with_alarms: WithAlarms = False,
     without_alarms: WithoutAlarms = False,
     role: Roles = None,
+    force: Overwrite = False,
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
@@ -63,6 +65,7 @@ def fork(
     check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
     if with_alarms and (viewer or not to):
         raise WrongUsage("--with-alarms requires --to, and excludes --as", state="nothing was sent")
+    check_writable(output, force=force)
     who = principal_named(viewer)
     roles = roles_given(role, who)
     target = document_of(to) if to else None

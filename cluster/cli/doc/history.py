@@ -30,6 +30,7 @@ from cluster.cli.output import (
     table,
     wants_json,
 )
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.errors import ClusterError, InvalidName
 from cluster.foundation.command_errors import Exit, Unreachable, WrongUsage
 from cluster.foundation.humanize import counted, moment
@@ -136,6 +137,7 @@ def log(
     export: Annotated[
         Path | None, typer.Option("--export", help="File to write the full history and its code to, for `moot doc replay`.")
     ] = None,
+    force: Overwrite = False,
 ) -> Exit:
     """Show the history of a document: each command with its sender, time and outcome.
 
@@ -148,6 +150,7 @@ def log(
     if last is not None and (first or limit != LIMIT):
         raise WrongUsage("--last cannot be combined with --from or --limit")
     if export is not None:
+        check_writable(export, force=force)
         _export(target, export, cluster)
         return Exit.DONE
 
@@ -207,6 +210,8 @@ def write_export(exported: dict[str, Any], path: Path) -> None:
     content = {name: value for name, value in exported.items() if name != "erased_at"}  # no file format has it
     # A history contains private data.
     with named_file("write", path), open(path, "w", encoding="utf-8", opener=private) as file:
+        if path.is_file():
+            path.chmod(0o600)  # an existing file would keep its mode
         file.write(json.dumps(content, ensure_ascii=False) + "\n")
 
 
@@ -276,7 +281,7 @@ def replay(cluster: Cluster, source: Source) -> Exit:
     Exit codes: 0 everything is equal. 1 something differs. 2 the history cannot be replayed. 3 no node is reachable. 4 no such
     document.
 
-    Example: moot doc replay chat/lobby; moot doc log chat/lobby --export lobby.json && moot doc replay lobby.json
+    Example: moot doc replay chat/lobby; moot doc log chat/lobby --export copy.json && moot doc replay copy.json
     """
     exported = history_of(source, cluster)
     with reading(), progress("replaying", len(exported["commands"])) as count:

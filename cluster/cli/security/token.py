@@ -11,6 +11,7 @@ import typer
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.durations import length_ms
 from cluster.cli.output import Reason, changing, command, if_json, note, say
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.cli.space.commands import checked_space
 from cluster.client.context_file import Context, check_address
 from cluster.client.trust import cluster_authorities
@@ -71,6 +72,7 @@ def create(
             "only the client's trust store (system), as for a proxy that terminates TLS.",
         ),
     ] = Trust.CLUSTER,
+    force: Overwrite = False,
 ) -> None:
     """Create a bearer token for a user. Anyone who has it can act as that user until it expires.
 
@@ -80,7 +82,7 @@ def create(
     Use --space to limit a token for a page or program to specific spaces. Such a token grants no administrative access,
     regardless of the user's roles.
 
-    Exit codes: 0 success. 2 invalid usage, or the file cannot be written. 3 no node is reachable. 4 rejected.
+    Exit codes: 0 success. 2 invalid usage, or the file exists or cannot be written. 3 no node is reachable. 4 rejected.
 
     Example: moot token create alice@staff --ttl 1h
     """
@@ -97,6 +99,7 @@ def create(
         raise WrongUsage("--trust requires --context FILE.toml", state="nothing was sent")
     for address in gateways or ():
         check_address(address)
+    check_writable(context, force=force)
 
     wanted = [checked_space(space) for space in spaces or ()]
     answer = cluster.ask("CreateToken", principal=principal, duration_ms=length_ms(ttl), spaces=wanted)

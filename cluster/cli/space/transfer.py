@@ -14,6 +14,7 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
+from cluster.cli.output_files import Overwrite, check_writable
 from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
@@ -75,7 +76,7 @@ def export(
     cluster: Cluster,
     name: SpaceName,
     file: Annotated[Path, typer.Argument(help="File to write.", metavar="FILE")],
-    force: Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")] = False,
+    force: Overwrite = False,
     node: Annotated[str, typer.Option("--node", help="Export only what this node's own replicas hold.", metavar="NODE")] = "",
 ) -> Exit:
     """Write all documents of a space to a JSON Lines file.
@@ -95,8 +96,7 @@ def export(
     checked_space(name)
     if str(file) == "-" or file.is_symlink() or (file.exists() and not file.is_file()):
         raise WrongUsage(f"{file} is not a regular file", state="nothing was written")
-    if file.exists() and not force:
-        raise WrongUsage(f"{file} already exists", state="nothing was written", next_step="replace it with --force")
+    check_writable(file, force=force)
     report, listed = _report(name)
     with named_file("write", file, "nothing was written"), replacing(file) as out, progress("exporting", None) as advance:
         report.on_progress = advance

@@ -3,6 +3,7 @@
 service.py          dispatches each method to its handler; start reading here
 context.py          the handlers' dependencies on the node, and shared lookups
 plans.py            the two phases of a call that can need consent
+call_effects.py     the table of what each mutating call can lose or open
 node_loop.py        the handlers' interface to the node's loop
 status.py           reports cluster health and lists nodes
 shards/             the calls that inspect, move, split and recover shards

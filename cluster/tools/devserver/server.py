@@ -131,6 +131,12 @@ class ArgumentsBody(msgspec.Struct, forbid_unknown_fields=True, rename={"who": "
     space: str = ""
 
 
+class ConsentBody(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of a request that accepts the plan of the latest save."""
+
+    digest: str
+
+
 class EmptyBody(msgspec.Struct, forbid_unknown_fields=True):
     """The request body of an endpoint that has no parameters."""
 
@@ -229,6 +235,7 @@ class DevelopmentServer:
             Route("/api/send", self._send, methods=["POST"]),
             Route("/api/answer", self._answer, methods=["POST"]),
             Route("/api/arguments", self._arguments, methods=["POST"]),
+            Route("/api/consent", self._consent, methods=["POST"]),
             Route("/api/restart", self._restart, methods=["POST"]),
         ]
 
@@ -405,6 +412,14 @@ class DevelopmentServer:
 
     async def _asks(self, request: Request) -> Response:
         return JSONResponse({"asks": self._node.asks(self._document(request), _principals(request))})
+
+    async def _consent(self, request: Request) -> Response:
+        body = await _decode_body(request, ConsentBody)
+        self._node.accept(body.digest)
+        self._code_revision += 1
+        self._report_code(self._node.code())
+        self._notify()
+        return JSONResponse(self._node.code())
 
     async def _restart(self, request: Request) -> Response:
         await _decode_body(request, EmptyBody)

@@ -118,21 +118,29 @@ def test_one_of_several_classes_can_be_named(tmp_path: Path) -> None:
     assert node.code()["schema"]["document"] == "Table"
 
 
-def test_a_save_that_drops_values_names_them(tmp_path: Path) -> None:
-    path, printed = tmp_path / "game.py", list[str]()
-    node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1, on_print=printed.append)
+def test_a_save_that_drops_values_waits_for_consent(tmp_path: Path) -> None:
+    path = tmp_path / "game.py"
+    node = DevelopmentNode(path, lambda: 1_800_000_000_000, seed=1)
     save(path, "Lobby")
     node.look_at_files()
     path.write_text(path.read_text().replace("count", "number"))
     node.look_at_files()
-    assert printed == [], "no document holds a value"
+    assert node.findings == "", "no document holds a value"
     add(node, "lobby")
     save(path, "Lobby")
     node.look_at_files()
-    assert printed == [
-        "game.py:5: upgrade: number was removed, but documents hold values in it; if it was renamed, "
-        'write was="number" on count\n'
-    ]
+    assert 'game.py:5: upgrade: number was removed, but documents hold values in it; if it was renamed, write was="number"' in (
+        node.findings
+    )
+    assert add(node, "lobby") == 2, "the previous code still runs"
+
+    shown = node.code()["pending_plan"]
+    path.write_text(path.read_text().replace("count", "total"))
+    assert node.look_at_files()
+    node.accept(shown)
+    assert add(node, "lobby") == 3, "the consent was for another save"
+    node.accept(node.code()["pending_plan"])
+    assert (node.findings, node.pending_plan, add(node, "lobby")) == ("", "", 1)
 
 
 def test_after_a_night_of_sleep_a_repeated_alarm_fires_once(tmp_path: Path) -> None:

@@ -268,6 +268,16 @@ async def test_code_that_cannot_be_deployed_is_reported_and_changes_nothing(note
         await alice.until("code", lambda code: code["findings"] == "")
 
 
+async def test_the_page_can_accept_a_save_that_drops_values(notes: Path) -> None:
+    async with serving(notes) as page, live(page, "alice") as alice:
+        await page.send("alice", "")
+        await page.send("alice", "add", line="precious")
+        save(notes, NOTES.replace("lines", "rows"))
+        code = await alice.until("code", lambda code: code["pending_plan"])
+        assert (await page.post("/api/consent", {"digest": code["pending_plan"]})).json["findings"] == ""
+        await alice.until("view", lambda state: state["view"] is not None and "rows" in state["view"])
+
+
 async def test_starting_over_forgets_the_documents_and_deploys_code_without_its_upgrade_hook(notes: Path) -> None:
     async with serving(notes) as page, live(page, "alice") as alice:
         await page.send("alice", "")

@@ -60,10 +60,6 @@ class Harmless(Enum):
         "A document, command or other space that `--check` could not examine",
         "It limits only that preview. The cluster applies all its checks regardless.",
     )
-    DISPOSABLE_DATA = (
-        "Values that a saved change drops in `moot dev`",
-        "Its documents last only until it stops. A deployment to a cluster needs consent.",
-    )
 
     def __init__(self, subject: str, why: str) -> None:
         self.subject = subject

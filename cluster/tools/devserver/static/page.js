@@ -50,7 +50,7 @@ function takeCode(code) {
 }
 
 function showCode() {
-  const { path, saves, spaces, findings, needs_fresh_start: needsFreshStart } = page.code;
+  const { path, saves, spaces, findings, pending_plan: pendingPlan, needs_fresh_start: needsFreshStart } = page.code;
   const { document: name, description, version } = declared() ?? {};
   byId("document").textContent = name ?? "moot dev";
   document.title = name ? `${name} – moot dev` : "moot dev";
@@ -62,6 +62,7 @@ function showCode() {
   byId("space").replaceChildren(...choices);
   byId("choice").hidden = choices.length < 2;
   byId("findings").hidden = findings === "";
+  byId("consent").hidden = !pendingPlan;
   byId("findings-text").textContent = findings;
   byId("findings-note").textContent = needsFreshStart
     ? "Existing documents cannot be upgraded to this code. Make the changes listed below, or start over to delete them."
@@ -102,6 +103,13 @@ async function begin() {
   byId("key").addEventListener("change", (event) => {
     page.key = event.target.value.trim() || "main";
     open();
+  });
+  byId("consent").addEventListener("click", async () => {
+    try {
+      takeCode(await ask("/api/consent", { digest: page.code.pending_plan }));
+    } catch (error) {
+      page.viewers[0].complain("deploy", error);
+    }
   });
   byId("restart").addEventListener("click", async () => {
     if (!confirm("Delete all documents and restart with the latest code?")) return;
