@@ -12,7 +12,6 @@ consent.py              the plans of operations that can lose data or widen acce
 guests.py               the tokens and principals of guests
 payloads.py             the types of the bytes that replies, deltas and events may carry
 logs.py                 structured logging, as text or JSON
-queued_output.py        stdout and stderr that never block a service
 command_errors.py       the exit codes and expected failures of `moot` commands
 suggestions.py          builds the `moot` commands that messages suggest
 humanize.py             formats numbers, sizes and durations for display

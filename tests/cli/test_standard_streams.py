@@ -112,7 +112,7 @@ os.write(1, b'goes on')
     assert ran(f"exec({code!r})", stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL).stdout == told
 
 
-QUEUED = "from cluster.foundation import queued_output; queued_output.install(); queued_output.FLUSH_S = {}; "
+QUEUED = "from cluster.node.monitoring import queued_output; queued_output.install(); queued_output.FLUSH_S = {}; "
 
 
 @pytest.mark.parametrize("reader", ["stalled", "gone"])

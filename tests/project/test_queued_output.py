@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.foundation.queued_output import OutputQueue, for_crashes
+from cluster.node.monitoring.queued_output import OutputQueue, for_crashes
 
 WITHIN_S = 60
 

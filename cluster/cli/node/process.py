@@ -31,7 +31,7 @@ from cluster.errors import (
     StorageFull,
     Unavailable,
 )
-from cluster.foundation import logs, queued_output
+from cluster.foundation import logs
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.durable_files import FULL
@@ -39,6 +39,7 @@ from cluster.foundation.logs import log_event
 from cluster.foundation.private_directories import ONLY_OWNER
 from cluster.node import succession
 from cluster.node.membership.cluster_file import CLUSTER_FILE
+from cluster.node.monitoring import queued_output
 from cluster.node.watchdogs.disk_space import reserve_bytes
 from cluster.shard.storage.rocks import MIB
 

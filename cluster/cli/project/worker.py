@@ -29,9 +29,9 @@ from cluster.client.worker_runner import WorkerPool
 from cluster.documents.deploy.project import is_project, space_paths
 from cluster.documents.typescript.building import build
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
-from cluster.foundation import queued_output
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.ids import check_space
+from cluster.node.monitoring import queued_output
 from cluster.tools.local.connections import NamedCluster
 from cluster.tools.projects.node_workers import NodeWorkers, typescript_workers
 from cluster.workers.calls import traceback_of

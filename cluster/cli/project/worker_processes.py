@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.project_files import saved_files
-from cluster.foundation import queued_output
 from cluster.foundation.command_errors import Exit
+from cluster.node.monitoring import queued_output
 from cluster.tools.projects.node_workers import SOURCES, typescript_workers
 
 LOOK_S: Final = 0.4

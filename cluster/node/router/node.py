@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.quarantine import QUARANTINE
-from cluster.foundation import queued_output
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.logs import log_event
 from cluster.foundation.python_support import require_supported_python
@@ -35,6 +34,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.bootstrap import ask_until_answered, named_addresses
 from cluster.node.membership.join_client import JoinResponse
+from cluster.node.monitoring import queued_output
 from cluster.node.monitoring.call_latency import LatencyHistogram
 from cluster.node.monitoring.resource_usage import measure
 from cluster.node.native_code import NativeCode

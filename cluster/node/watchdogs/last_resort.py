@@ -15,8 +15,8 @@ from functools import partial
 from typing import Final, Literal
 
 from cluster.documents.meter import METER
-from cluster.foundation import queued_output
 from cluster.foundation.logs import log_event
+from cluster.node.monitoring import queued_output
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.runaway_guard import STEP_MS
 
