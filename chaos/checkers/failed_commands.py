@@ -1,8 +1,8 @@
-"""Checks that a failed alarm is listed until an operator resolves it, and that a repeat runs it exactly once."""
+"""Checks that a failed alarm is listed until it is resolved or withdrawn, and that only a repeat before then runs it, once."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -20,6 +20,8 @@ _ALL: Final = 1_000
 
 Listed = dict[int, tuple[int, int]]
 """The positions of a document's failed alarms, by their numbers."""
+COUNTED: Final = -1
+"""The number under which the count of a deleted document's failures is listed."""
 
 
 def find_listed(world: World, key: str) -> Listed | None:
@@ -33,11 +35,16 @@ def find_listed(world: World, key: str) -> Listed | None:
             failed = failing_documents.record(cache, DocumentId(SPACE, key))
             if not failed:
                 raise Violation(CHECKER, f"{node.name} reports {key}, which has no failed commands")
-            return {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in failed.kept}
+            listed = {msgspec.json.decode(each.call.arguments)["number"]: each.position for each in failed.kept}
+            if failed.dropped is not None:
+                listed[COUNTED] = failed.dropped.position
+            return listed
     return None
 
 
-def check_accounted(key: str, rung: Sequence[int], repeated: Sequence[int]) -> None:
-    """Raise Violation unless exactly the repeated alarms have run, once each."""
-    if list(rung) != list(repeated):
-        raise Violation(CHECKER, f"the alarms {list(repeated)} of {key} were repeated, but {list(rung)} have run")
+def check_accounted(key: str, view: Mapping[str, list[int]], repeated: Sequence[int]) -> None:
+    """Raise Violation unless exactly the repeated alarms have run, once each, and none after it was withdrawn."""
+    if view["revived"]:
+        raise Violation(CHECKER, f"the alarms {view['revived']} of {key} have run after they were withdrawn")
+    if view["rung"] != list(repeated):
+        raise Violation(CHECKER, f"the alarms {list(repeated)} of {key} were repeated, but {view['rung']} have run")

@@ -13,6 +13,7 @@ from chaos.plans import faults
 from chaos.sim.failed_commands import has_failed_commands
 from chaos.sim.purges import has_purges
 from chaos.sim.restored_roles import has_restored_roles
+from cluster.documents.execution import unattended
 from cluster.documents.execution.copied_state import disarm
 from cluster.documents.runtime import Outcome
 from cluster.foundation.session.table import SessionTable
@@ -49,6 +50,13 @@ def repair_ignores_the_expected_position(patch: Patch) -> None:
 )
 def failures_not_indexed(patch: Patch) -> None:
     patch.set(DocumentCache, "list_failing", lambda cache, after, limit: [])
+
+
+@mutant(
+    "the failure of a cancelled or replaced alarm can be repeated", only(where=has_failed_commands), checker="failed commands"
+)
+def failures_not_withdrawn(patch: Patch) -> None:
+    patch.set(unattended, "is_withdrawn", lambda call, index, withdrawals: False)
 
 
 @mutant("a message to old code runs although the upgrade before it has failed", only("restamps"), checker="suspension")

@@ -1,20 +1,22 @@
-"""Lets alarms fail, and then repeats or dismisses them, while nodes crash and shards split."""
+"""Lets alarms fail, and then repeats, dismisses or withdraws them, while nodes crash and shards split."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from chaos import documents
-from chaos.checkers.failed_commands import CHECKER, SPACE, check_accounted, find_listed
+from chaos.checkers.failed_commands import CHECKER, COUNTED, SPACE, check_accounted, find_listed
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
-from cluster.errors import HandlerFailed, OutcomeUnknown, UnknownFailure
+from cluster.errors import DocumentDeleted, HandlerFailed, OutcomeUnknown, UnknownFailure
 from cluster.foundation.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
@@ -24,10 +26,13 @@ if TYPE_CHECKING:
 SHARE: Final = 0.05
 SOURCE: Final = Path(documents.__file__).with_name("fuse.py")
 KEYS: Final = ("f0", "f1", "f2")
-ALARMS: Final = 2
+ALARMS: Final = 3
+"""Operators resolve one of a document's alarms, a client withdraws one, and the last outlives the document."""
 OPERATORS: Final = 2
 DISMISSED: Final = 0.25
 CRASHES: Final = 0.4
+HEAD_STARTS_MS: Final = (0.0, 0.0, 1.0, 200.0)
+"""How long before the repeat a client withdraws its alarm. Without a head start, either may be logged first."""
 
 
 def has_failed_commands(scenario: Scenario) -> bool:
@@ -36,7 +41,7 @@ def has_failed_commands(scenario: Scenario) -> bool:
 
 
 class FailedCommands(FinalPhase):
-    """Simulated operators that race each other to resolve the failed alarms of a few documents."""
+    """Simulated operators that race each other, and a client, to resolve the failed alarms of a few documents."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world, CHECKER, SPACE)
@@ -58,21 +63,59 @@ class FailedCommands(FinalPhase):
         world.marks["failures_resolved"] += 1
 
     def _resolve_all(self, key: str) -> None:
-        remaining = list(range(ALARMS))
-        self._await_listed(key, remaining)
+        numbers = list(range(ALARMS))
+        self._await_listed(key, numbers)
         failed_before = self._positions[key][0]
         self._race(Kind.REPEAT, key, failed_before, HandlerFailed.reason)
         self._ask(Kind.SEND, key, b"{}", "mend")
-        repeated = []
-        while remaining:
-            self._await_listed(key, remaining, failed_before)
-            number = remaining.pop(0)
-            kind = Kind.DISMISS if self._source.random() < DISMISSED else Kind.REPEAT
-            self._race(kind, key, self._positions[key][number], "")
-            if kind is Kind.REPEAT:
-                repeated.append(number)
-            check_accounted(key, msgspec.json.decode(self._ask(Kind.READ, key, b"").payload)["rung"], repeated)
+        self._await_listed(key, numbers, failed_before)
+        resolved, withdrawn, last = self._source.sample(numbers, ALARMS)
+
+        kind = Kind.DISMISS if self._source.random() < DISMISSED else Kind.REPEAT
+        self._race(kind, key, self._positions[key][resolved], "")
+        repeated = [resolved] if kind is Kind.REPEAT else []
+        check_accounted(key, self._view(key), repeated)
+        self._await_listed(key, sorted([withdrawn, last]))
+
+        reason = self._withdraw(key, withdrawn)
+        view = self._view(key)
+        if not reason or (reason == OutcomeUnknown.reason and withdrawn in view["rung"]):
+            repeated.append(withdrawn)
+        check_accounted(key, view, repeated)
+        self._await_listed(key, [last])
+
+        self._ask(Kind.SEND, key, b"{}", "end")
+        self._crash_sometimes()
+        self._await_listed(key, [COUNTED])
+        self._race(Kind.DISMISS, key, self._positions[key][COUNTED], "", gone=DocumentDeleted.reason)
         self._await_listed(key, [])
+
+    def _view(self, key: str) -> dict[str, list[int]]:
+        return msgspec.json.decode(self._ask(Kind.READ, key, b"").payload, type=dict)
+
+    def _crash_sometimes(self) -> None:
+        if self._source.random() < CRASHES:
+            self._crash(20.0)
+
+    def _withdraw(self, key: str, number: int) -> str:
+        """Cancel or replace an alarm while an operator repeats it. Return the reason with which the repeat ends."""
+        world = self._world
+        message = (Kind.SEND, self._source.choice(["cancel", "postpone"]), {"number": number})
+        repeat = (Kind.REPEAT, "", {"position": self._positions[key][number]})
+        replies: dict[Kind, Reply] = {}
+        for kind, channel, payload in (message, repeat):
+            self._start(kind, key, "racer@sim", channel, payload, partial(replies.__setitem__, kind))
+            world.run_until(world.now_ms + self._source.choice(HEAD_STARTS_MS))
+        self._crash_sometimes()
+        self._await(lambda: [] if len(replies) == 2 else [f"the withdrawal in {key} is pending"])
+
+        self._succeeded(f"the withdrawal in {key}", [replies[Kind.SEND]])
+        failure = replies[Kind.REPEAT].failure
+        return "" if failure is None else failure.reason
+
+    def _start(self, kind: Kind, key: str, who: str, channel: str, payload: object, done: Callable[[Reply], None]) -> None:
+        operation = Operation(0, kind, SPACE, key, who, channel, msgspec.json.encode(payload), self._source.randbytes(16))
+        UnaryCall(self._world, self._source, operation, done).start()
 
     def _await_listed(self, key: str, numbers: list[int], resolved: tuple[int, int] | None = None) -> None:
         """Wait until a leader lists exactly these alarms, and none at the position `resolved`."""
@@ -86,18 +129,15 @@ class FailedCommands(FinalPhase):
 
         self._await(pending)
 
-    def _race(self, kind: Kind, key: str, position: tuple[int, int], reason: str) -> None:
-        """Send the same order from several operators. One must end with `reason`, and the others must find it resolved."""
+    def _race(self, kind: Kind, key: str, position: tuple[int, int], reason: str, gone: str = UnknownFailure.reason) -> None:
+        """Send the same order from several operators. One must end with `reason`, and the others with `gone`."""
         replies: list[Reply] = []
-        order = msgspec.json.encode({"position": position})
         for number in range(OPERATORS):
-            operation = Operation(0, kind, SPACE, key, f"operator{number}@sim", "", order, self._source.randbytes(16))
-            UnaryCall(self._world, self._source, operation, replies.append).start()
-        if self._source.random() < CRASHES:
-            self._crash(20.0)
+            self._start(kind, key, f"operator{number}@sim", "", {"position": position}, replies.append)
+        self._crash_sometimes()
         self._await(lambda: [] if len(replies) == OPERATORS else [f"{kind.name} of {key} is pending"])
 
         reasons = ["" if each.failure is None else each.failure.reason for each in replies]
-        ran = [each for each in reasons if each != UnknownFailure.reason]
+        ran = [each for each in reasons if each != gone]
         if ran != [reason] and OutcomeUnknown.reason not in ran:
             raise Violation(CHECKER, f"racing orders to {kind.name} {position} of {key} ended with {reasons}")
