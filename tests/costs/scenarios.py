@@ -462,7 +462,8 @@ def expire_many(world):
 
 def delete_space(world):
     with world.measured():
-        world.call("DeleteSpace", space="mirrors")
+        plan = world.call("GetPlan", delete_space={"space": "mirrors"})["plan"]
+        world.call("DeleteSpace", space="mirrors", consent=plan["digest"])
     assert not world.call("DeleteSpace", space="mirrors")["waiting_for"]
 
 

@@ -106,7 +106,7 @@ TABLE = [
     Row("erasure and purge", CONSTANT, scenarios.erase, ("EraseDocument",)),
     Row("expiry", result(), scenarios.expire),
     Row("expiry of many", result("documents"), scenarios.expire_many),
-    Row("deleting a space", result("links"), scenarios.delete_space, ("DeleteSpace",)),
+    Row("deleting a space", result("links"), scenarios.delete_space, ("DeleteSpace", "GetPlan")),
     Row("history retention", EVERYTHING, scenarios.retain_history),
     Row("log retention", CONSTANT, scenarios.retain_log),
     # The archive
@@ -157,7 +157,6 @@ TABLE = [
 ]
 
 UNMEASURED = {
-    "it does a part of the work of the call that it plans": ("GetPlan",),
     "they use only the system document and the secrets of a secure cluster": (
         "AddAuthority",
         "CreateInvitation",
