@@ -27,6 +27,7 @@ FLAGS: Final = {
     EffectKind.BREAKAGE: "--force",
     EffectKind.DELETED: "--recreate",
     EffectKind.ERASED: "--recreate-erased",
+    EffectKind.PENDING: "--cancel-pending",
     EffectKind.OVERDUE: "--with-alarms",
 }
 """The flag that accepts all effects of each kind."""
@@ -45,7 +46,7 @@ class Consent:
 
     question: the prompt.
     digest: the value of --consent.
-    drop_fields, drop_history, force, yes, recreate, recreate_erased, with_alarms: the flags in `FLAGS`.
+    drop_fields, drop_history, force, yes, recreate, recreate_erased, with_alarms, cancel_pending: the flags in `FLAGS`.
     keep_fields: whether to refuse a loss of fields without asking.
     phrase: what the user must type in place of `y`.
     """
@@ -59,6 +60,7 @@ class Consent:
     recreate: bool = False
     recreate_erased: bool = False
     with_alarms: bool = False
+    cancel_pending: bool = False
     keep_fields: bool = False
     phrase: str = ""
 
@@ -69,6 +71,7 @@ class Consent:
             "--drop-history": self.drop_history,
             "--force": self.force,
             "--yes": self.yes,
+            "--cancel-pending": self.cancel_pending,
         }
         given |= {"--recreate": self.recreate, "--recreate-erased": self.recreate_erased, "--with-alarms": self.with_alarms}
         return sorted({FLAGS[each.kind] for each in effects if not given[FLAGS[each.kind]]})

@@ -37,6 +37,8 @@ class EffectKind(enum.StrEnum):
     """A deleted document comes back."""
     ERASED = "erased"
     """Data comes back that was erased, or may have been."""
+    PENDING = "pending"
+    """Pending alarms, asks or flows are cancelled."""
     OVERDUE = "overdue"
     """Overdue alarms fire, although they may have fired elsewhere."""
 

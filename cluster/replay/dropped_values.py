@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from cluster.documents.declaration.compatibility import find_lost_fields, plan_migration
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
-from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Program, Renames
+from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Concessions, Invocation, Program, Renames
 from cluster.documents.state import Record
 from cluster.documents.state.conversion import moved_fields
 from cluster.documents.state.journal import Changes
@@ -163,9 +163,12 @@ def _lossy_upgrades(
         missed = []
         if not logged:  # before log version 8, a rollback undoes no renames
             missed = moved_fields(renames_of(before.code_hash, after.code_hash))
-        lost = {*find_lost_fields(before.declaration, after.declaration, logged), *(old for _, old in missed if old)}
+        lost = {
+            *find_lost_fields(before.declaration, after.declaration, logged, narrows=True),
+            *(old for _, old in missed if old),
+        }
         renames = renames_of(before.code_hash, present.code_hash)
-        absent = plan_migration(before.declaration, present.declaration, renames=renames).dropped
+        absent = plan_migration(before.declaration, present.declaration, renames=renames, narrows=True).dropped
         if fields := lost - absent.keys():
             reason = REASON.format("{epoch}.{index}".format(**row["position"]), ", ".join(sorted(fields)))
             yield _LossyUpgrade(place, before, after, fields, {new for new, _ in missed}, reason)
@@ -226,7 +229,7 @@ def _taken_over(
     if before.code_hash == present.code_hash:
         return present.load(replay.live.id, state).state()
     invocation = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 0, NO_SEED, replay.live.index + 1)
-    upgraded, outcome = present.upgrade(replay.live.id, state, before, invocation, renames)
+    upgraded, outcome = present.upgrade(replay.live.id, state, before, invocation, renames, Concessions(narrows=True))
     if upgraded is None:
         raise InvalidRequest(f"cannot migrate the document's old state to the current code: {outcome.error}")
     return upgraded.state()
@@ -238,7 +241,7 @@ States = tuple[Any, Any, Any]
 
 def _current_fields(fields: Set[str], code: DocumentProgram, present: DocumentProgram, renames: Renames) -> set[str]:
     """Return the current names of some fields of `code`. A record's field is written without its class, as `.cents`."""
-    sources = plan_migration(code.declaration, present.declaration, renames=renames).sources
+    sources = plan_migration(code.declaration, present.declaration, renames=renames, narrows=True).sources
     successors = {old: new for new, old in moved_fields(renames)}
     members = {successors.get(name, name).rpartition(".")[2] for name in fields if "." in name}
     members |= _current_names(present, {name.rpartition(".")[2] for name in fields - successors.keys() if "." in name})

@@ -3660,6 +3660,7 @@ class DeploySpaceRequest(_message.Message):
     DEPLOYED_WITH_FIELD_NUMBER: _builtins.int
     PRECEDES_DEPLOYMENT_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
+    BATCH_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -3684,6 +3685,10 @@ class DeploySpaceRequest(_message.Message):
     """With `check_only`, whether to fail if the cluster accepts no deployment yet, because an upgrade is unfinished."""
     consent: _builtins.str
     """The digest of the plan that the caller accepts. See GetPlan."""
+    batch: _builtins.str
+    """Identifies the deployments with which one command changes several spaces, so that they can be rolled back together. It has
+    at most 64 characters.
+    """
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleFile]:
         """The files of the bundle. The node that receives the call converts them to the canonical encoding."""
@@ -3723,10 +3728,11 @@ class DeploySpaceRequest(_message.Message):
         deployed_with: _abc.Iterable[_builtins.str] | None = ...,
         precedes_deployment: _builtins.bool = ...,
         consent: _builtins.str = ...,
+        batch: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "bundle", b"bundle", "check_only", b"check_only", "consent", b"consent", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "precedes_deployment", b"precedes_deployment", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "batch", b"batch", "bundle", b"bundle", "check_only", b"check_only", "consent", b"consent", "deployed_with", b"deployed_with", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "precedes_deployment", b"precedes_deployment", "restamp", b"restamp", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3851,6 +3857,8 @@ class RollbackSpaceRequest(_message.Message):
     KEEP_AUDIENCE_FIELD_NUMBER: _builtins.int
     AS_STORED_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
+    KEEP_PENDING_FIELD_NUMBER: _builtins.int
+    DEPLOYED_WITH_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
@@ -3861,6 +3869,14 @@ class RollbackSpaceRequest(_message.Message):
     """Whether to roll back even to code that is suspended, as an import must."""
     consent: _builtins.str
     """The digest of the plan that the caller accepts. See GetPlan."""
+    keep_pending: _builtins.bool
+    """Whether to keep the alarms, asks and flows that the previous code lacks, instead of cancelling them. Their documents then
+    keep the withdrawn code, and are suspended.
+    """
+    @_builtins.property
+    def deployed_with(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The other spaces that the caller is about to roll back. Links to and from their present code are not checked."""
+
     def __init__(
         self,
         *,
@@ -3869,10 +3885,12 @@ class RollbackSpaceRequest(_message.Message):
         keep_audience: _builtins.bool = ...,
         as_stored: _builtins.bool = ...,
         consent: _builtins.str = ...,
+        keep_pending: _builtins.bool = ...,
+        deployed_with: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "consent", b"consent", "keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_stored", b"as_stored", "consent", b"consent", "deployed_with", b"deployed_with", "keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "keep_pending", b"keep_pending", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3891,6 +3909,7 @@ class RollbackSpaceResponse(_message.Message):
     WARNINGS_FIELD_NUMBER: _builtins.int
     FIELDS_RESET_FIELD_NUMBER: _builtins.int
     ADVICE_FIELD_NUMBER: _builtins.int
+    WORK_CANCELLED_FIELD_NUMBER: _builtins.int
     returns: _builtins.bool
     """Whether documents that run the withdrawn code revert to the previous code the next time they are used. If false, they keep
     the withdrawn code until a later deployment.
@@ -3909,11 +3928,17 @@ class RollbackSpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """A warning for each field that more viewers may see after the rollback, and for each policy that is no longer shared."""
+        """A warning for each field that more viewers may see after the rollback, for each policy, link or gRPC name that it breaks,
+        and for each reason why documents keep the withdrawn code.
+        """
 
     @_builtins.property
     def fields_reset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The fields of the previous code that do not get their values back when documents revert."""
+
+    @_builtins.property
+    def work_cancelled(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The handlers and awaits whose pending alarms, asks and flows are cancelled when documents revert."""
 
     def __init__(
         self,
@@ -3925,10 +3950,11 @@ class RollbackSpaceResponse(_message.Message):
         warnings: _abc.Iterable[_builtins.str] | None = ...,
         fields_reset: _abc.Iterable[_builtins.str] | None = ...,
         advice: _builtins.str = ...,
+        work_cancelled: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["space", b"space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["advice", b"advice", "fields_dropped", b"fields_dropped", "fields_reset", b"fields_reset", "held_back", b"held_back", "returns", b"returns", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advice", b"advice", "fields_dropped", b"fields_dropped", "fields_reset", b"fields_reset", "held_back", b"held_back", "returns", b"returns", "space", b"space", "warnings", b"warnings", "work_cancelled", b"work_cancelled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4690,6 +4716,7 @@ class Deployment(_message.Message):
     DEPLOYED_AT_MS_FIELD_NUMBER: _builtins.int
     PLAN_FIELD_NUMBER: _builtins.int
     WITHDRAWN_FIELD_NUMBER: _builtins.int
+    BATCH_FIELD_NUMBER: _builtins.int
     code_hash: _builtins.bytes
     """The hash of the deployed bundle."""
     version: _builtins.int
@@ -4700,6 +4727,8 @@ class Deployment(_message.Message):
     """The time of the deployment, in Unix milliseconds."""
     withdrawn: _builtins.bool
     """Whether the deployment was rolled back."""
+    batch: _builtins.str
+    """The `batch` of the request, if any."""
     @_builtins.property
     def plan(self) -> Global___DeploymentPlan:
         """The documents that receive the deployment."""
@@ -4713,10 +4742,11 @@ class Deployment(_message.Message):
         deployed_at_ms: _builtins.int = ...,
         plan: Global___DeploymentPlan | None = ...,
         withdrawn: _builtins.bool = ...,
+        batch: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "deployed_at_ms", b"deployed_at_ms", "deployed_by", b"deployed_by", "plan", b"plan", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "code_hash", b"code_hash", "deployed_at_ms", b"deployed_at_ms", "deployed_by", b"deployed_by", "plan", b"plan", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -95,7 +95,9 @@ def test_other_code_is_deployed_as_in_a_cluster(tmp_path: Path) -> None:
     assert "raise_by was removed" in ask(counter, "deploy", of=of)["error"]["message"]
     assert ask(counter, "deploy", of=of, force=True) == {"ok": None}
     assert "ok" in ask(counter, "send", of=of, who=ANN, name="add", args={"amount": 1})
-    assert ask(counter, "rollback", of=of) == {"ok": {"returns": True, "fieldsDropped": [], "fieldsReset": []}}
+    assert ask(counter, "rollback", of=of) == {
+        "ok": {"returns": True, "fieldsDropped": [], "fieldsReset": [], "workCancelled": []}
+    }
     assert "ok" in ask(counter, "send", of=of, who=ANN, name="raise_by", args={"amount": 1})
 
 

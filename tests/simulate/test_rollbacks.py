@@ -11,6 +11,7 @@ import pytest
 
 from cluster.errors import DocumentSuspended, InvalidBundle, InvalidRequest
 from cluster.replay.dropped_values import regained
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.rollbacks import RollbackEffects
 from tests.seeds import share
 from tests.simulate.conftest import Define
@@ -62,7 +63,8 @@ def test_rollbacks_undo_the_renames_of_all_versions(define: Define, versions, ex
     assert board.replay().equal
 
 
-def test_a_rollback_that_needs_no_renames_logs_the_command_of_earlier_releases(define: Define) -> None:
+def test_a_rollback_that_needs_no_renames_logs_the_command_of_earlier_releases(define: Define, monkeypatch) -> None:
+    monkeypatch.setattr(ClusterMetadata, "log_version", 8)
     board = define(flat(1, "a")).Board.simulate()
     ann = board.visitor("ann@acme")
     board.deploy(define(flat(2, "a", "x")).Board)

@@ -41,7 +41,7 @@ def _describe_visibility(visibility: Any) -> str:
 
 
 def _pairs(old: Declaration, new: Declaration, renames: Renames) -> Iterator[_Pair]:
-    sources = plan_migration(old, new, renames=renames).sources
+    sources = plan_migration(old, new, renames=renames, narrows=True).sources
     seen: set[tuple[int, int]] = set()
     for name, spec in new.fields.items():
         unplanned = renames.get(DOCUMENT, {}).get(name, name)  # a hook may convert the field

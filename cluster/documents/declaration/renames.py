@@ -17,7 +17,15 @@ from cluster.documents.declaration.compatibility import field_source, plan_migra
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.runtime import Renames
 from cluster.documents.state import StateType
-from cluster.documents.state.conversion import DOCUMENT, Conversions, Unconvertible, owner_of, source_of, value_types
+from cluster.documents.state.conversion import (
+    DOCUMENT,
+    Conversions,
+    Unconvertible,
+    moved_fields,
+    owner_of,
+    source_of,
+    value_types,
+)
 from cluster.documents.state.types import MembersType
 
 _Owner = tuple[str, str]
@@ -58,6 +66,16 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
         if differing := _corrections(each, renamed[each.owner], unbroken[each.owner], advances=len(forward) > 1):
             found[owner_of(*each.owner)] = differing
     return found
+
+
+def continued_fields(old: Declaration, new: Declaration) -> dict[str, str]:
+    """Return the old name of each field that the next version keeps, whatever its type. Both are in the form `Bid.cents`."""
+    authors = {name: "" if name.startswith("-") else field_source(old, new, name) for name in new.fields}
+    kept = {
+        owner_of(*each.owner): {name: source for name, source in each.declared.items() if source in each.old}
+        for each in _classes(old, new, {(DOCUMENT, DOCUMENT): authors})
+    }
+    return {name: source for name, source in moved_fields(kept) if not name.startswith("-")}
 
 
 def _along(

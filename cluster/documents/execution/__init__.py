@@ -12,6 +12,7 @@ roles.py          DocumentRoles: the sources of a document's roles, and its view
 answers.py        redacts hidden tallies and Text values from stored results
 get_requests.py   serves GET requests from read handlers and static files
 upgrades.py       migrates a document from one code version to another
+lost_work.py      cancels the pending work that the code of a rollback cannot take over
 changed_rules.py  finds the access rules that deployed code has changed
 withheld_fields.py withholds from links the fields that their sources hide
 expanded_input.py limits what defaults add to an input, before the leader logs it

@@ -4,8 +4,8 @@ The state is loaded into a new instance of the new class. The old instance is on
 unchanged. Records are converted first. The document's hooks then run in version order within one command: upgrading from
 version 2 to version 4 runs the hooks for versions 2 and 3.
 
-Invariant: the outcome is a function of the old state, both code versions, the renames and the invocation. A document either has
-the new code and all writes of the hooks, or is unchanged.
+Invariant: the outcome is a function of the old state, both code versions, the renames, the concessions and the invocation. A
+document either has the new code and all writes of the hooks, or is unchanged.
 """
 
 from __future__ import annotations
@@ -19,11 +19,14 @@ from typing import TYPE_CHECKING, Any
 from cluster.documents import canonical_json
 from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import flows_changed, handlers_gone, plan_migration, translate_path
+from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.execution import lost_work
 from cluster.documents.execution.instance import DocumentInstance
+from cluster.documents.handlers.alarms import ASKS_FIELD
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import METER
-from cluster.documents.runtime import NO_RENAMES, Code, Invocation, Outcome, Renames
+from cluster.documents.runtime import NO_RENAMES, Code, Concessions, Invocation, Outcome, Renames
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
@@ -47,6 +50,7 @@ def upgrade(
     before: DocumentProgram,
     invocation: Invocation,
     renames: Renames,
+    concessions: Concessions,
 ) -> tuple[DocumentInstance | None, Outcome]:
     """See runtime.Program.upgrade."""
     old = before.declaration
@@ -60,9 +64,15 @@ def upgrade(
             hand_out(row, row._moot_reached())
         return hook(*running, Before(row, None, record))
 
-    taken = plan_migration(old, new, run, renames)
+    taken = plan_migration(old, new, run, renames, narrows=concessions.narrows and old.version not in new.upgrades)
     if taken.changes and old.version not in new.upgrades:
         return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in taken.changes))
+
+    if concessions.cancels:
+        remaining = _without_lost_work(before, document, state, new, invocation)
+        if isinstance(remaining, Outcome):
+            return None, remaining
+        state = remaining
 
     reader = before
     if new.semantics >= RECORD_UPGRADES:
@@ -111,6 +121,27 @@ def upgrade(
     outcome.changes = None
     outcome.change_bytes = 0
     return instance, outcome
+
+
+def _without_lost_work(
+    before: DocumentProgram, document: DocumentId, state: bytes, new: Declaration, invocation: Invocation
+) -> bytes | Outcome:
+    """Return an old state without the pending work that the new code cannot take over, or else the upgrade's outcome."""
+    if invocation.withdrawals is not None:  # a kept failure is pending work too
+        invocation.withdrawals.handlers |= before.declaration.handlers - new.handlers
+
+    instance = before.load(document, state)
+    lost = lost_work.find_lost(instance.pending_handlers(), before.declaration, new)
+    if not lost:
+        return state
+
+    channel = before.upgrade_channel(lambda *_: lost_work.cancel(instance, lost, invocation.now_ms))
+    outcome = instance.run_channel(channel, invocation, NO_CALLER)
+    if outcome.code is not Code.OK:
+        return _refuse_upgrade(invocation, f"the pending work cannot be cancelled: {outcome.error}")
+    if instance.pending is not None and instance.pending.asked and ASKS_FIELD not in new.fields:
+        return _refuse_upgrade(invocation, "workers must be asked to undo their answers to a flow, but the code has no asks")
+    return instance.dump()
 
 
 def carry_over(

@@ -51,10 +51,10 @@ export interface Simulation<M> {
    */
   deploy<N = M>(options?: { path?: string; force?: boolean }): Promise<Simulation<N>>;
   /**
-   * Rolls the space back to its previous code, like `moot space rollback`. Resolves to the fields that documents lose, and to
-   * whether they revert at all, which they do not if that would need an upgrade hook.
+   * Rolls the space back to its previous code, like `moot space rollback`. Resolves to the fields and the pending work that
+   * documents lose, and to whether they revert at all. They do not if that needs an upgrade hook, or one may have converted values.
    */
-  rollback(): Promise<{ returns: boolean; fieldsDropped: string[]; fieldsReset: string[] }>;
+  rollback(): Promise<{ returns: boolean; fieldsDropped: string[]; fieldsReset: string[]; workCancelled: string[] }>;
   /**
    * Simulates a network partition between this document and another until `join`. Without `other`, all of this document's
    * messages are delayed, including those that would create a document.

@@ -107,7 +107,9 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
     last = {each.document.space: each for each in recent}
     for name, count in Counter([each.document.space for each in recent]).most_common(SHOWN_MAX):
         space = context.core.metadata.find_space(name)
-        replaced_ms = space.deployed_ms if space is not None and space.deployments > 1 else math.inf
+        replaced_ms = math.inf
+        if space is not None and space.deployments > 1 and not space.is_rolled_back:
+            replaced_ms = space.deployed_ms
         yield {
             "space": name,
             "count": count,

@@ -88,7 +88,7 @@ def refusal(
     if is_old:
         return suspended_error(space, principal)
 
-    cause, remedy = _explain(live)
+    cause, remedy = _explain(live, metadata.space(space))
     if not live.frozen:  # `moot status` lists it as frozen
         metadata.stranded[space] = f"{live.id} {STRANDED}: {cause}, and the access rules have changed; {remedy}"
     message = f"the document is suspended, because the deployed code has other access rules and {cause}; {remedy}"
@@ -131,11 +131,13 @@ def _has_exposed_links(live: LiveDocument, metadata: MetadataCache, programs: Pr
     return withheld is not None and bool(links.corrections(withheld))
 
 
-def _explain(live: LiveDocument) -> tuple[str, str]:
+def _explain(live: LiveDocument, deployed: Space) -> tuple[str, str]:
     """Return why a document is stranded, and the remedy."""
     space = live.id.space
     if live.frozen:
         return "the document is frozen", "an operator must thaw it"
+    if deployed.is_rolled_back and deployed.has_withdrawn(live.code_hash):
+        return "it cannot revert to that code", f"deploy a higher version of {space} that continues from the withdrawn code"
     if live.upgrade_failed:
         remedy = f"fix the hook ({moot('space errors', space)}) and deploy it, or run: {moot('space rollback', space)}"
         return "its upgrade has failed", remedy

@@ -27,7 +27,9 @@ GRANTS = (Grant("olga@staff", Role.OPERATOR), Grant("oscar@staff", Role.OBSERVER
 SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
 
 
-def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1, loading: int = 0) -> dict[str, Any]:
+def asked(
+    access: Access, caller: str, deployed_ago_ms: int = 0, deployments: int = 1, loading: int = 0, is_rolled_back: bool = False
+) -> dict[str, Any]:
     now_s = 0.0
     work, times = RecentWork(lambda: now_s), LatencyHistogram()
     for principal, took_s in (("ann@acme", 1.0), ("eve@acme", 3.0)):
@@ -43,7 +45,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         progress=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)},
         find_stalled=lambda wall_ms: [StalledAsk(("burn", "hot"), "pay@acme", 5.0, 3)],
     )
-    space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
+    space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments, is_rolled_back=is_rolled_back)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
     scheduler = Scheduler()
@@ -99,6 +101,11 @@ def test_a_deployment_is_named_if_it_replaced_code_before_the_last_failure(ago_m
     """Or whoever has rolled back is told to do it again."""
     (failures,) = asked(SECURE, "olga@staff", ago_ms, deployments)["failures"]
     assert (failures["replaced_ago_ms"] is not None) == named
+
+
+def test_a_rollback_is_not_named_as_the_cause_of_later_failures() -> None:
+    (failures,) = asked(SECURE, "olga@staff", 9_000, 3, is_rolled_back=True)["failures"]
+    assert failures["replaced_ago_ms"] is None
 
 
 @pytest.mark.parametrize("caller", ["oscar@staff", "owen@staff"])

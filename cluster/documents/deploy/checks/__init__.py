@@ -16,6 +16,7 @@ aliasing.py           rejects handlers that would store one object in two places
 subclasses.py         rejects code that stores a record in a field of its base class
 used_names.py         attributes refusals and events to the document classes that use them
 filled_fields.py      finds the fields that an upgrade may fill
+conversions.py        finds the fields whose values an upgrade hook may convert in place
 link_check.py         checks links against the exports of other spaces
 send_check.py         checks messages to other spaces against their handlers
 input_check.py        rejects classes of input whose constructor would not run

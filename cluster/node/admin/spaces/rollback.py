@@ -1,14 +1,21 @@
-"""Rolls a space back to its previous code."""
+"""Rolls a space back to its previous code, after checking that like a deployment."""
 
 from __future__ import annotations
 
-from cluster.errors import InvalidRequest
+from contextlib import suppress
+
+from cluster.documents.runtime import Program
+from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.consent import Effect, EffectKind, effects_of
 from cluster.node.admin.context import AdminContext, Row
 from cluster.node.admin.plans import Prepared, plan_of
+from cluster.node.admin.spaces import links, searches
 from cluster.node.admin.spaces.commits import programs_of, wait_until_known
 from cluster.node.admin.spaces.deployments import check_language, space_row
-from cluster.shard.model.code.rollbacks import RollbackEffects, predict_rollback, rollback_target
+from cluster.router.grpc.typed.changes import typed_changes
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.rollbacks import Rollback, RollbackEffects, rollback_target
+from cluster.shard.model.entries import RULES
 
 
 async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
@@ -16,8 +23,7 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
     await context.system_document.catch_up()
     metadata = context.core.metadata
     space = metadata.space(request["space"])
-    before = rollback_target(space)
-    (target,) = await programs_of(context, before.code_hash)
+    newest, target = await programs_of(context, space.code_hash, rollback_target(space).code_hash)
     check_language(context, space.name, python=not target.engine)
     if metadata.suspends(target) and not request.get("as_stored"):
         raise InvalidRequest(
@@ -25,28 +31,55 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
             f"to earlier code, deploy its source with version {space.version_max + 1}"
         )
 
-    programs = context.core.programs
-    found = await context.code.run_long(lambda: predict_rollback(space, programs.get))
+    found = await _predict(context, space, keeps_pending=bool(request.get("keep_pending")))
+    broken = await _broken_elsewhere(context, newest, target, request)
+    message = found.command(space)
 
     async def execute() -> Row:
-        message = {"space": space.name, "returns": found.returns, "expected": space.deployments}
         answer = await context.system_document.decide("rollback", message)
-        await wait_until_known(context, answer["version"], before.code_hash)
+        await wait_until_known(context, answer["version"], target.code_hash)
         return {
             "space": space_row(context.core, metadata.space(space.name)),
             "returns": found.returns,
             "fields_dropped": list(found.fields_dropped),
             "fields_reset": list(found.fields_reset),
-            "warnings": list(found.warnings),
+            "work_cancelled": list(found.work_cancelled),
+            "warnings": [*found.warnings, *broken],
         }
 
-    return Prepared(plan_of(context, "RollbackSpace", [space.name, space.deployments], _effects(space.name, found)), execute)
+    return Prepared(plan_of(context, "RollbackSpace", message, _effects(space.name, found, broken)), execute)
 
 
-def _effects(space: str, found: RollbackEffects) -> list[Effect]:
-    losses = []
+async def _predict(context: AdminContext, space: Space, *, keeps_pending: bool) -> RollbackEffects:
+    """Return the effects on the space's documents. An unavailable shard counts as having all kinds of pending work."""
+    is_eased = RULES[context.core.metadata.log_version].eases_rollbacks
+    rollback = await context.code.run_long(lambda: Rollback(space, context.core.programs.get, is_eased=is_eased))
+    pending = rollback.handlers_at_risk
+    with suppress(ClusterError):
+        pending = await searches.find_pending(context, space.name, pending)
+    return await context.code.run_long(lambda: rollback.effects(pending, keeps_pending=keeps_pending))
+
+
+async def _broken_elsewhere(context: AdminContext, newest: Program, target: Program, request: Row) -> list[str]:
+    """Describe the gRPC names that would change their meaning, and the links that would get no value."""
+    space = request["space"]
+    names = typed_changes(newest, target, space).effects
+    try:
+        return [*names, *await links.find_broken(context, space, newest, target, request.get("deployed_with", ()))]
+    except ClusterError:  # the code of another space must not prevent a rollback
+        return [*names, "links from and to other spaces could not be checked, because their code is unavailable"]
+
+
+def _effects(space: str, found: RollbackEffects, broken: list[str]) -> list[Effect]:
+    effects = effects_of(EffectKind.ACCESS, [f"{space}: {text}" for text in found.wider_access])
+    effects += effects_of(EffectKind.BREAKAGE, [f"{space}: {text}" for text in (*found.breakages, *broken)])
     if found.fields_dropped:
-        losses.append(f"documents of {space} lose {', '.join(found.fields_dropped)}")
+        effects.append(Effect(EffectKind.FIELDS, f"documents of {space} lose {', '.join(found.fields_dropped)}"))
     if found.fields_reset:
-        losses.append(f"documents of {space} do not get back the values of {', '.join(found.fields_reset)}")
-    return [*effects_of(EffectKind.ACCESS, found.warnings), *effects_of(EffectKind.FIELDS, losses)]
+        text = f"documents of {space} do not get back the values of {', '.join(found.fields_reset)}"
+        effects.append(Effect(EffectKind.FIELDS, text))
+    if found.work_cancelled:
+        needed = ", ".join(found.work_cancelled)
+        text = f"documents of {space} lose the pending alarms, asks and flows that the earlier code lacks: {needed}"
+        effects.append(Effect(EffectKind.PENDING, text))
+    return effects

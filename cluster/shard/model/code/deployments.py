@@ -12,6 +12,7 @@ from __future__ import annotations
 from hashlib import blake2b
 
 from msgspec import Struct
+from msgspec.structs import astuple, replace
 
 DEPLOYMENTS_KEPT_MAX = 128
 """The number of deployments retained per space. For documents with older code, see `cluster.shard.model.code.unlisted_code`."""
@@ -57,6 +58,8 @@ class Deployment(Struct, frozen=True, array_like=True):
     withdrawn: whether it was rolled back, so that documents skip it.
     returns: if this deployment is a rollback, whether documents that already run the rolled-back code are downgraded to it. A
     document that would need an upgrade hook for the downgrade waits for a later deployment instead.
+    cancels: whether those documents lose the pending work that this code cannot take over.
+    batch: shared by the deployments with which one command has changed the spaces of a project, and otherwise empty.
     """
 
     code_hash: bytes
@@ -66,6 +69,11 @@ class Deployment(Struct, frozen=True, array_like=True):
     plan: Plan = Plan()
     withdrawn: bool = False
     returns: bool = True
+    cancels: bool = False
+    batch: str = ""
+
+
+_FIELDS_BEFORE_BATCHES = Deployment.__struct_fields__.index("cancels")
 
 
 class Space(Struct, frozen=True, array_like=True):
@@ -88,6 +96,11 @@ class Space(Struct, frozen=True, array_like=True):
     def all_deployments(self) -> tuple[Deployment, ...]:
         """The deployments, oldest first. A space that was stored before timelines existed has a single one."""
         return self.timeline or (Deployment(self.code_hash, 0, self.deployed_by, self.deployed_ms),)
+
+    @property
+    def is_rolled_back(self) -> bool:
+        """Whether the latest change of the code was a rollback."""
+        return any(each.withdrawn for each in self.timeline[-2:])
 
     @property
     def served_codes(self) -> list[bytes]:
@@ -141,6 +154,16 @@ class Space(Struct, frozen=True, array_like=True):
             if index > here and not deployment.withdrawn and (deployment.returns or not back):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
         return None
+
+    def cancels_work(self, code_hash: bytes) -> bool:
+        """Whether a rollback cancels the pending work that keeps a document with this code from reverting."""
+        cancels = False
+        for each in reversed(self.all_deployments):
+            if each.code_hash == code_hash:
+                return each.withdrawn and cancels
+            if not each.withdrawn and each.returns:
+                cancels = each.cancels
+        return False
 
     def codes_after(self, code_hash: bytes, key: str | None) -> list[bytes]:
         """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
@@ -196,7 +219,7 @@ class Space(Struct, frozen=True, array_like=True):
         codes = [deployment for deployment in standing if deployment.code_hash != standing[-1].code_hash]
         return codes[-1] if codes else None
 
-    def rolled_back(self, by: str, now_ms: int, *, returns: bool) -> Space:
+    def rolled_back(self, by: str, now_ms: int, *, returns: bool, cancels: bool = False) -> Space:
         """Return the space with its latest code withdrawn and the previous code redeployed to all documents.
 
         Raises ValueError if there is no previous code.
@@ -207,15 +230,18 @@ class Space(Struct, frozen=True, array_like=True):
         timeline = list(self.all_deployments)
         last = max(index for index, each in enumerate(timeline) if each.code_hash == before.code_hash and not each.withdrawn)
         for index in range(last + 1, len(timeline)):
-            each = timeline[index]
-            timeline[index] = Deployment(each.code_hash, each.version, each.deployed_by, each.deployed_ms, each.plan, True)
-        again = Deployment(before.code_hash, before.version, by, now_ms, Plan(), False, returns)
+            timeline[index] = replace(timeline[index], withdrawn=True, returns=True, cancels=False)
+        again = Deployment(before.code_hash, before.version, by, now_ms, Plan(), False, returns, cancels)
         kept = tuple([*timeline, again][-DEPLOYMENTS_KEPT_MAX:])
         return Space(self.name, before.code_hash, self.deployments + 1, by, now_ms, kept)
 
     def with_retry(self) -> Space:
         """Return the space with its counter incremented, so that failed upgrades are retried."""
         return Space(self.name, self.code_hash, self.deployments + 1, self.deployed_by, self.deployed_ms, self.timeline)
+
+    def as_before_batches(self) -> tuple[object, ...]:
+        """Return the space as it is encoded before log version 9, whose deployments end with `returns`."""
+        return (*astuple(self)[:-1], [astuple(each)[:_FIELDS_BEFORE_BATCHES] for each in self.timeline])
 
     @property
     def version_max(self) -> int:

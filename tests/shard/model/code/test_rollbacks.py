@@ -6,7 +6,7 @@ import pytest
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.shard.model.code.deployments import Deployment, space_of
-from cluster.shard.model.code.rollbacks import RollbackEffects, predict_rollback
+from cluster.shard.model.code.rollbacks import Rollback, RollbackEffects
 from cluster.shard.model.code.routes import Route
 from tests.node.core.alarm_cluster import AnyLoader
 
@@ -41,7 +41,7 @@ def predict(steps):
     space = space_of("s", Deployment(first, 0, "", 0))
     for step in later:
         space = space.rolled_back("", 0, returns=True) if step == b"<" else space.with_deployment(Deployment(step, 0, "", 0))
-    return predict_rollback(space, program)
+    return Rollback(space, program).effects()
 
 
 @pytest.mark.parametrize(("steps", "dropped"), [("x plain y", "y"), ("plain x < y", "y"), ("plain x y <", "xy")])

@@ -1,0 +1,115 @@
+"""Keeps code from reading values whose meaning an upgrade hook has changed, unless that code continues from the hook.
+
+Documents that have withdrawn code reach the next deployment directly, while the others reach it from the code of the rollback.
+Earlier code that is deployed again is reached from later versions.
+
+Invariant: every document that reaches a deployment has had the same conversions, and has had each of them once.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+
+from cluster.documents.declaration.compatibility import Change
+from cluster.documents.deploy.checks.conversions import Conversion, find_conversions
+from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, members_lost, reject
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Program
+from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.routes import codes_of, route_between
+
+ProgramOf = Callable[[bytes], Program]
+"""Looks up code by hash."""
+
+
+def fields_converted(line: Sequence[bytes], program: ProgramOf) -> list[str]:
+    """Return the fields that the upgrades from each of these codes to the next may convert."""
+    steps = itertools.pairwise(map(program, line))
+    return sorted({each.field for before, after in steps for each in find_conversions(before, after)})
+
+
+def check_conversions(space: Space, after: Program, program: ProgramOf) -> None:
+    """Raise InvalidBundle if documents would reach new code without a conversion, or with one that it does not expect."""
+    if not isinstance(after, DocumentProgram):
+        return
+    codes = codes_of(space.all_deployments)
+    end = after.code_hash if space.lists(after.code_hash) else space.code_hash
+    changes = list(_restored_source(space, after, program))
+    for code in dict.fromkeys([*space.predecessors(after.code_hash), *_may_be_stuck(space, program)]):
+        changes += find_mismatches(route_between(codes, code, end).back[::-1], after, program)
+    reject(changes, after)
+
+
+def find_mismatches(line: Sequence[bytes], after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
+    """Compare the conversions that a document has had with those that `after` has for the same versions.
+
+    line: the codes that the document has passed since it left the ancestors of `after`, beginning with the last of those.
+    """
+    if len(line) < 2:
+        return
+    last = program(line[-1])
+    own = _version(last)
+    # The hook of a record runs for a single version, so it can treat these documents differently from the others.
+    has_record_hook = any(since == own for since, _ in after.declaration.record_upgrades)
+    settled = {each.field for each in find_conversions(last, after) if has_record_hook and "." in each.field}
+
+    for before, passed in itertools.pairwise(map(program, line)):
+        had = find_conversions(before, passed)
+        expected = {each for each in find_conversions(before, after) if each.since < _version(passed)}
+        ignored = settled.union(fields_dropped(before, after))
+        yield from [_lacks(each, own) for each in sorted(had - expected) if each.field not in ignored]
+        yield from [_skips(each, own) for each in sorted(expected - had) if each.field not in ignored]
+
+
+def _may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
+    """Yield the later versions from which some documents may have failed to revert. Those skip to the next deployment."""
+    deployments = space.all_deployments
+    for code in [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]:
+        withdrawn = program(code)
+        deployed = program(space.code_hash)
+        if members_lost(withdrawn, deployed) or (handlers_lost(withdrawn, deployed) and not space.cancels_work(code)):
+            yield code
+
+
+def _restored_source(space: Space, after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
+    """Yield the conversions of the deployed version that new code ignores, if that is the source of the version before."""
+    newest = program(space.code_hash)
+    if not isinstance(newest, DocumentProgram) or not (newest.declaration.upgrades or newest.declaration.record_upgrades):
+        return
+    own = _version(newest)
+    earlier = [each for each in space.all_deployments if not each.withdrawn and each.version < own]
+    if not earlier or space.lists(after.code_hash):
+        return
+
+    previous = program(earlier[-1].code_hash)
+    if not (had := find_conversions(previous, newest)) or find_conversions(newest, after):
+        return
+    has_same_rules = not previous.changed_by(after) and not after.changed_by(previous)
+    if has_same_rules and newest.changed_by(after):
+        yield from [_ignores(each, own) for each in sorted(had)]
+
+
+def _version(program: Program) -> int:
+    assert isinstance(program, DocumentProgram), "only user documents have upgrade hooks"
+    return program.declaration.version
+
+
+def _lacks(conversion: Conversion, own: int) -> Change:
+    since, field = conversion
+    reason = (
+        f"documents of version {own} have {field} as the hook for version {since} converted it, but this code has no such hook"
+    )
+    return Change(field, "upgrade", reason, f"keep that hook, and to undo it, write a hook: @on.upgrade(since={own})")
+
+
+def _skips(conversion: Conversion, own: int) -> Change:
+    since, field = conversion
+    reason = f"documents that have kept version {own} would skip the hook for version {since}, which converts {field}"
+    return Change(field, "upgrade", reason, f"to convert it in all documents, write a hook: @on.upgrade(since={own})")
+
+
+def _ignores(conversion: Conversion, own: int) -> Change:
+    since, field = conversion
+    reason = f"this is the code from before version {own}, whose hook for version {since} has converted {field}"
+    return Change(field, "upgrade", reason, f"to convert it back, write a hook: @on.upgrade(since={own})")

@@ -1,0 +1,158 @@
+"""Tests that neither pending work nor an unused member of an Enum keeps a document from reverting."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from cluster.errors import DocumentSuspended, InvalidBundle
+from tests.simulate.conftest import Define
+
+GOOD = """import enum
+from datetime import timedelta
+from moot import Command, Document, Maybe, Principal, Record, anyone, field, on
+
+class State(enum.Enum):
+    OPEN = "open"
+
+class Order(Record):
+    state: State = field.public(State.OPEN)
+
+class Account(Document, version=1):
+    gate = anyone
+    balance: int = field.public(1000)
+    orders: list[Order] = field.public()
+
+    @on.alarm
+    def pay_interest(self, ctx: Command) -> None:
+        self.balance += 10
+
+    @on.message
+    def order(self, ctx: Command, state: State) -> None:
+        self.orders.append(Order(state))
+
+    @on.message
+    def open(self, ctx: Command) -> None:
+        ctx.after(timedelta(days=1), self.pay_interest)
+"""
+NEXT = GOOD.replace("version=1", "version=2")
+FEE = """
+    @on.alarm
+    def take_fee(self, ctx: Command) -> None:
+        self.balance -= 1
+"""
+WORK = {
+    "take_fee": f"""        ctx.every(timedelta(seconds=1), self.take_fee, id="fee")
+{FEE}""",
+    "charged": """        ctx.ask(Principal("bank", "acme"), 1, self.charged, timedelta(hours=1))
+
+    @on.answer
+    def charged(self, ctx: Command, value: Maybe[int]) -> None:
+        self.balance -= 1
+""",
+    "wait.sleep": """        ctx.start(self.charge)
+
+    async def charge(self, ctx: Command) -> None:
+        try:
+            await self.wait(ctx)
+        finally:
+            self.balance -= 1
+
+    async def wait(self, ctx: Command) -> None:
+        await ctx.sleep(timedelta(hours=1), step="sleep")
+""",
+    "heard": """        ctx.send(Account.order, "other", State.OPEN, then=self.heard)
+
+    @on.answer
+    def heard(self, ctx: Command, value: Maybe[None]) -> None:
+        self.balance -= 1
+""",
+}
+
+
+@pytest.mark.parametrize("name", WORK)
+def test_a_rollback_cancels_only_the_work_that_the_earlier_code_lacks(define: Define, name):
+    account = define(GOOD).Account.simulate()
+    account.deploy(define(NEXT + WORK[name]).Account)
+    account.part()
+    ann = account.visitor("ann@acme")
+    ann.open()
+
+    effects = account.rollback()
+    assert name in effects.work_cancelled
+    assert (effects.returns, effects.warnings) == (True, ())
+    assert ann.view()["balance"] == 1000
+    account.join()
+    account.advance(timedelta(days=2))
+    assert ann.view()["balance"] == 1010
+    assert account.replay().equal
+
+
+def test_a_rollback_names_no_handler_that_nothing_waits_for(define: Define):
+    account = define(GOOD).Account.simulate()
+    account.deploy(define(NEXT + FEE).Account)
+    account.visitor("ann@acme").open()
+    assert account.rollback().work_cancelled == ()
+
+
+def test_a_rollback_withdraws_the_failures_of_cancelled_work(define: Define):
+    account = define(GOOD).Account.simulate()
+    failing = FEE.replace("-= 1", "//= 0")
+    account.deploy(define(f"{NEXT}        ctx.after(timedelta(seconds=1), self.take_fee)\n{failing}").Account)
+    ann = account.visitor("ann@acme")
+    ann.open()
+    account.advance(timedelta(seconds=2))
+    assert account.node.document(account.document).failed
+    assert account.rollback().work_cancelled == ("take_fee",)
+    ann.view()
+    assert not account.node.document(account.document).failed
+
+
+def test_a_rollback_names_the_pending_calls_whose_arguments_have_changed(define: Define):
+    account = define(GOOD).Account.simulate()
+    changed = NEXT.replace("interest(self, ctx: Command", "interest(self, ctx: Command, rate: int = 1")
+    account.deploy(define(changed).Account)
+    account.visitor("ann@acme").open()
+    assert account.rollback().warnings == ("pending calls of pay_interest fail if the earlier code rejects their arguments",)
+
+
+PAID = NEXT.replace('OPEN = "open"', 'OPEN = "open"\n    PAID = "paid"')
+DOUBLES = """
+    @on.upgrade(since={})
+    def double(self, ctx: Command) -> None:
+        self.balance *= 2
+"""
+
+
+def test_only_the_documents_that_hold_an_added_member_keep_the_withdrawn_code(define: Define):
+    good = define(GOOD).Account
+    plain = good.simulate()
+    paid = plain.beside(good, key="paid")
+    plain.deploy(define(PAID.replace("    orders:", "    note: str = field.public('')\n    orders:")).Account)
+    ann, bob = (each.visitor("ann@acme") for each in (plain, paid))
+    ann.order(state="open")
+    bob.order(state="paid")
+
+    effects = plain.rollback()
+    assert (effects.returns, effects.fields_dropped) == (True, ("note",))
+    assert effects.warnings[0].startswith("documents that hold State.PAID cannot revert")
+    assert ann.view() == {"balance": 1000, "orders": [{"state": "open"}]}
+    with pytest.raises(DocumentSuspended, match="continues from the withdrawn code") as suspended:
+        bob.view()
+    assert "rollback" not in suspended.value.message
+
+    fixed = PAID.replace("version=2", "version=3")
+    with pytest.raises(InvalidBundle, match="would skip the hook for version 1"):
+        plain.deploy(define(fixed + DOUBLES.format(1)).Account)
+    plain.deploy(define(fixed + DOUBLES.format(2)).Account)
+    assert bob.view() == {"balance": 2000, "orders": [{"state": "paid"}]}
+    assert ann.view()["balance"] == 2000
+    assert plain.replay().equal
+    assert paid.replay().equal
+
+
+def test_an_added_member_does_not_hide_a_wider_audience(define: Define):
+    account = define(GOOD).Account.simulate()
+    account.deploy(define(PAID.replace("list[Order] = field.public", "list[Order] = field.private")).Account)
+    assert "the audience of orders grows" in account.rollback().wider_access[0]
