@@ -178,7 +178,7 @@ class SimulatedStore(ObjectStore):
         self._keys = bucket.keys
         self._root = self._endpoint = None
         self._library = SimpleNamespace(exceptions=SimpleNamespace(AlreadyExistsError=NameTaken, BaseError=Refused))
-        self._remote = bucket
+        self._remote = self._uploads = bucket
 
 
 class SimulatedArchiveIo:

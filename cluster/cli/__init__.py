@@ -17,6 +17,7 @@ cluster_calls.py     `Cluster`, through which a command calls its cluster
 consent.py           shows the plans of a command, and obtains the user's consent
 finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options
+archive_expiry.py    how long the archive keeps erased or deleted data
 launcher.py          the process from which the nodes of a local cluster are forked
 
 The commands:

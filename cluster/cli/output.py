@@ -175,7 +175,7 @@ def failure_of(error: ClusterError) -> CommandFailed:
         code = Exit.USAGE
     elif isinstance(error, Unavailable) and error.applied is Applied.NO:
         code = Exit.UNREACHABLE
-    elif isinstance(error, OutcomeUnknown) or error.applied is Applied.UNKNOWN:
+    elif isinstance(error, OutcomeUnknown | Unavailable) or error.applied is Applied.UNKNOWN:
         code = Exit.UNKNOWN
     elif isinstance(error, OperatorError):
         code = Exit.OPERATOR
@@ -273,7 +273,7 @@ def _run_reporting(function: Command, options: Mapping[str, Any], look: str) -> 
     except ClusterError as error:
         failure = failure_of(error)
         failure.next_step = with_names(failure.next_step, _documents(options), error.message)
-        if look and failure.code is Exit.UNKNOWN:
+        if look and failure.code is Exit.UNKNOWN and error.applied is not Applied.YES:
             failure.next_step = _check_first(look, options)
         report(failure, as_json)
         return failure.code

@@ -1687,6 +1687,8 @@ class ArchiveProgress(_message.Message):
     UNIDENTIFIED_FIELD_NUMBER: _builtins.int
     SHARDS_WITHOUT_PACKS_FIELD_NUMBER: _builtins.int
     RESTORABLE_FIELD_NUMBER: _builtins.int
+    PROBE_TROUBLE_FIELD_NUMBER: _builtins.int
+    RETENTION_TROUBLE_FIELD_NUMBER: _builtins.int
     LOCATION_FIELD_NUMBER: _builtins.int
     KEY_FILE_FIELD_NUMBER: _builtins.int
     MACHINE_CREDENTIALS_FIELD_NUMBER: _builtins.int
@@ -1703,7 +1705,9 @@ class ArchiveProgress(_message.Message):
     keeps_versions: _builtins.bool
     """Whether the object store retains deleted objects as noncurrent versions until a lifecycle rule of the bucket deletes them."""
     replaces: _builtins.bool
-    """Whether the object store ignores conditional writes and overwrites existing objects."""
+    """Whether the object store ignores conditional writes and overwrites existing objects. Only release 0.8.0 and earlier set it.
+    Later releases write nothing to such a store, and report it in `trouble`.
+    """
     lacks_files: _builtins.bool
     """Whether the archive is still missing a large file (an upload above 256 KiB) that a document references. Only the shards
     that the node leads are considered.
@@ -1718,6 +1722,10 @@ class ArchiveProgress(_message.Message):
     """Whether the node has yet to determine the ID of the archive in the object store. The node uploads nothing until it knows
     that ID.
     """
+    probe_trouble: _builtins.str
+    """A human-readable error from the node's last test of whether the object store deletes objects. Empty if the test succeeded."""
+    retention_trouble: _builtins.str
+    """A human-readable reason why the node's last retention run failed or kept expired objects. Empty if it did neither."""
     location: _builtins.str
     """The node's `archive` setting. This field and the next two are empty unless the caller is an operator."""
     key_file: _builtins.str
@@ -1764,13 +1772,15 @@ class ArchiveProgress(_message.Message):
         unidentified: _builtins.bool = ...,
         shards_without_packs: _abc.Iterable[_builtins.int] | None = ...,
         restorable: _abc.Iterable[Global___RestorableShard] | None = ...,
+        probe_trouble: _builtins.str = ...,
+        retention_trouble: _builtins.str = ...,
         location: _builtins.str = ...,
         key_file: _builtins.str = ...,
         machine_credentials: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "key_file", b"key_file", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "location", b"location", "machine_credentials", b"machine_credentials", "replaces", b"replaces", "restorable", b"restorable", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "shards_without_packs", b"shards_without_packs", "trouble", b"trouble", "unidentified", b"unidentified"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "key_file", b"key_file", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "location", b"location", "machine_credentials", b"machine_credentials", "probe_trouble", b"probe_trouble", "replaces", b"replaces", "restorable", b"restorable", "retention_trouble", b"retention_trouble", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "shards_without_packs", b"shards_without_packs", "trouble", b"trouble", "unidentified", b"unidentified"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4000,16 +4010,22 @@ class DeleteSpaceResponse(_message.Message):
     WAITING_FOR_FIELD_NUMBER: _builtins.int
     ARCHIVE_CLEAR_MS_FIELD_NUMBER: _builtins.int
     ARCHIVE_KEEPS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_KEEPS_VERSIONS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_CLEAR_UNKNOWN_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
     """False if the space was already deleted."""
     waiting_for: _builtins.str
     """Describes a shard that may still have documents of the space. Empty once all shards have deleted them."""
     archive_clear_ms: _builtins.int
-    """The time by which the documents are removed from the archive, in Unix milliseconds. 0 if there is no archive, or if the
-    archive's retention is unlimited.
+    """The time by which the documents are removed from the archive, in Unix milliseconds. 0 if there is no archive, or if one of
+    the next three fields is true.
     """
     archive_keeps: _builtins.bool
     """Whether the archive's retention is unlimited (see the setting `archive_days`)."""
+    archive_keeps_versions: _builtins.bool
+    """Whether the archive's store retains deleted objects as noncurrent versions, until a lifecycle rule of the bucket deletes them."""
+    archive_clear_unknown: _builtins.bool
+    """Whether the deletion of expired objects from the archive is failing, or is not known to work."""
     def __init__(
         self,
         *,
@@ -4017,10 +4033,12 @@ class DeleteSpaceResponse(_message.Message):
         waiting_for: _builtins.str = ...,
         archive_clear_ms: _builtins.int = ...,
         archive_keeps: _builtins.bool = ...,
+        archive_keeps_versions: _builtins.bool = ...,
+        archive_clear_unknown: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "changed", b"changed", "waiting_for", b"waiting_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_clear_unknown", b"archive_clear_unknown", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "changed", b"changed", "waiting_for", b"waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6085,20 +6103,20 @@ class EraseDocumentResponse(_message.Message):
     ARCHIVE_KEEPS_VERSIONS_FIELD_NUMBER: _builtins.int
     KEY_CLEAR_MS_FIELD_NUMBER: _builtins.int
     KEEPS_CLAIMS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_CLEAR_UNKNOWN_FIELD_NUMBER: _builtins.int
+    CHANGED_SINCE_FIELD_NUMBER: _builtins.int
     disks_clear_ms: _builtins.int
     """The time by which the erased data is also removed from the nodes' Raft logs and files, in Unix milliseconds. A node that is
     down keeps the data until it restarts.
     """
     archive_clear_ms: _builtins.int
     """The time by which the erased data is removed from the archive, in Unix milliseconds. Even before that time, a restore omits
-    the erased data. 0 if there is no archive, or if the archive's retention is unlimited.
+    the erased data. 0 if there is no archive, or if `archive_keeps`, `archive_keeps_versions` or `archive_clear_unknown` is true.
     """
     archive_keeps: _builtins.bool
     """Whether the archive's retention is unlimited (see the setting `archive_days`)."""
     archive_keeps_versions: _builtins.bool
-    """Whether the archive's store retains deleted objects as noncurrent versions. If so, `archive_clear_ms` is the time at which
-    the objects are deleted, and the bucket's lifecycle rule determines how much longer their noncurrent versions remain.
-    """
+    """Whether the archive's store retains deleted objects as noncurrent versions, until a lifecycle rule of the bucket deletes them."""
     key_clear_ms: _builtins.int
     """The time at which the key and the record of the erasure are removed, in Unix milliseconds. 0 if they remain, because only the
     history was erased.
@@ -6107,6 +6125,10 @@ class EraseDocumentResponse(_message.Message):
     """Whether the document may keep digests of its users' claims, because only the history was erased. Only release
     0.8.0 sets it, in a cluster that has not run `FinishUpgrade`.
     """
+    archive_clear_unknown: _builtins.bool
+    """Whether the deletion of expired objects from the archive is failing, or is not known to work."""
+    changed_since: _builtins.bool
+    """Whether the call only confirmed an earlier erasure, and the key has received commands since. Those are not erased."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the erasure."""
@@ -6121,10 +6143,12 @@ class EraseDocumentResponse(_message.Message):
         archive_keeps_versions: _builtins.bool = ...,
         key_clear_ms: _builtins.int = ...,
         keeps_claims: _builtins.bool = ...,
+        archive_clear_unknown: _builtins.bool = ...,
+        changed_since: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "disks_clear_ms", b"disks_clear_ms", "keeps_claims", b"keeps_claims", "key_clear_ms", b"key_clear_ms", "position", b"position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_clear_unknown", b"archive_clear_unknown", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "changed_since", b"changed_since", "disks_clear_ms", b"disks_clear_ms", "keeps_claims", b"keeps_claims", "key_clear_ms", b"key_clear_ms", "position", b"position"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -706,6 +706,7 @@ class AdminServiceServicer:
     def DeleteSpace(self, request, context):
         """Permanently deletes a space and its documents. The name cannot be reused. The shards delete the documents in the background,
         and repeating the call reports their progress. Returns NOT_FOUND (reason UNKNOWN_SPACE) if the space never existed.
+        Like `EraseDocument`, the call succeeds only once the archive has the deletion.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -871,6 +872,9 @@ class AdminServiceServicer:
         """Erases a document, or only its history, from all replicas. The history retains only a record of who requested the erasure
         and why. The call is idempotent and also works on deleted documents. Returns NOT_FOUND if the document never existed, or
         FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's replicas have diverged.
+
+        With an archive, the call succeeds only once the archive has the erasure. After a few seconds, it returns UNAVAILABLE with
+        `applied` set to `yes`. Repeating it with the same reason within a day then only waits again, even if the key was reused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

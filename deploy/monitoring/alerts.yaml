@@ -159,6 +159,14 @@ groups:
     annotations:
       summary: the archive is {{ $value }} s behind; losing the cluster would lose those writes
       runbook: docs/operations.md#alerts
+  - alert: MootArchiveCannotDelete
+    expr: max by (job) (moot_archive_deletion_failing) > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: expired objects cannot be deleted from the archive, so erased data stays there
+      runbook: docs/operations.md#alerts
   - alert: MootCertificateExpires
     expr: moot_expiry_timestamp_seconds{what!="former_secrets"} - time() < 1209600
     labels:

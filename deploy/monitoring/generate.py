@@ -193,6 +193,13 @@ ALERTS: Final = (
         "the archive is {{ $value }} s behind; losing the cluster would lose those writes",
     ),
     Alert(
+        "ArchiveCannotDelete",
+        "warning",
+        "max by (job) (moot_archive_deletion_failing) > 0",
+        15,
+        "expired objects cannot be deleted from the archive, so erased data stays there",
+    ),
+    Alert(
         "CertificateExpires",
         "warning",
         f"{CERTIFICATES} - time() < {14 * DAY_S}",

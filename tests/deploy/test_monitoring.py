@@ -40,6 +40,7 @@ WRONG = {
     "ClientHoards": {"moot_client_streams_used_ratio": 0.9},
     "SpaceExhausted": {"moot_spaces_exhausted": 1},
     "ArchiveBehind": {"moot_archive_lag_seconds": 300},
+    "ArchiveCannotDelete": {"moot_archive_deletion_failing": 1},
     "CertificateExpires": {'moot_expiry_timestamp_seconds{what="client_certificate"}': 7 * 86_400},
 }
 """For each alert, what the nodes tell when it should fire, and not before."""

@@ -12,7 +12,7 @@ from tests.leaks.check import no_leaks
 
 async def test_failed_reads_leave_no_cycle():
     missing, answered = Mock(side_effect=FileNotFoundError), asyncio.Event()
-    archiver = Mock(take_downloads=lambda: [SimpleNamespace(cluster=None, read=missing)])
+    archiver = Mock(take_downloads=lambda: [SimpleNamespace(cluster=None, name="a", read=missing)])
     reads = ArchiveReads(SimpleNamespace(on_turn=[], on_stored=lambda _: answered.set()), archiver, None)
     async with no_leaks(reads):
         reads.begin()

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from cluster.cli.archive_expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.doc.commands import Address, position_json, removing
 from cluster.cli.output import changing, if_json, say
@@ -37,8 +38,11 @@ def erase(
     `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
     To remove refused attempts to create a document, create it and then erase it.
 
+    With an archive, the command succeeds only once the archive has the erasure. If that takes more than a few seconds, repeat
+    the command with the same reason within a day. It then only waits again, even if the key has been reused.
+
     Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
-    its replicas have diverged. 5 outcome unknown: retry.
+    its replicas have diverged. 5 outcome unknown, or erased but not yet archived: retry.
 
     Example: moot doc erase chat/ann --reason "she asked for it, #12"
     """
@@ -50,15 +54,16 @@ def erase(
     position = Position(answer.position.epoch, answer.position.index)
     disks = day(answer.disks_clear_ms)
     archive = day(answer.archive_clear_ms)
-    clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
-    clear["archive_keeps_versions"] = answer.archive_keeps_versions
+    clear = {"disks_clear": disks, **expiry_json(answer), "changed_since": answer.changed_since}
     clear["key_clear"] = day(answer.key_clear_ms)
     clear["keeps_claims"] = answer.keeps_claims
     if_json({"document": str(target), "position": position_json(position), "history": history, **clear})
 
     later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
     say(f"{f'the past of {target}' if history else target} is erased at {position}")
-    if answer.key_clear_ms:
+    if answer.changed_since:
+        say("this only confirms the earlier erasure; the key's later commands remain until you erase it again", "yellow")
+    elif answer.key_clear_ms:
         say(f"its key remains in `moot doc log` until {moment(answer.key_clear_ms)} UTC", "dim")
     elif not history:
         say("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
@@ -67,8 +72,4 @@ def erase(
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
     if answer.archive_keeps:
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
-    if answer.archive_keeps_versions:
-        say(
-            "the bucket keeps deleted objects as old versions until its lifecycle rule for noncurrent versions expires them",
-            "yellow",
-        )
+    warn_of_store(answer)

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 import typer
 
+from cluster.cli.archive_expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.consent import Consent, Digest, fetch_plan, obtain_consent
 from cluster.cli.output import changing, if_json, note, say
@@ -30,7 +31,7 @@ def delete(
     used again. The cluster finishes the deletion even if this command is interrupted. Repeat it to check the progress.
 
     Exit codes: 0 the space is deleted. 2 invalid usage. 3 no node is reachable. 4 rejected or not confirmed, nothing changed.
-    5 outcome unknown: retry.
+    5 outcome unknown, or deleted but not yet archived: retry.
 
     Example: moot space delete chat
     """
@@ -48,8 +49,7 @@ def delete(
         answer = cluster.ask("DeleteSpace", space=name)
 
     archive = day(answer.archive_clear_ms)
-    retention = {"archive_clear": archive, "archive_keeps": answer.archive_keeps}
-    if_json({"space": name, "changed": changed, "done": not answer.waiting_for, **retention})
+    if_json({"space": name, "changed": changed, "done": not answer.waiting_for, **expiry_json(answer)})
     if answer.waiting_for:
         say(f"space {name} is deleted, but {answer.waiting_for}; the cluster finishes in the background", "yellow")
     else:
@@ -58,3 +58,4 @@ def delete(
         say(f"the archive keeps it until {archive}, or longer if documents were offloaded there", "dim")
     if answer.archive_keeps:
         say("the archive keeps it indefinitely (archive_days = 0)", "yellow")
+    warn_of_store(answer)

@@ -12,6 +12,8 @@ from typing import Final, Generic, TypeVar
 
 from msgspec import UNSET, Struct, UnsetType
 
+from cluster.shard.apply.erasures import EraseOrder
+
 RequestT = TypeVar("RequestT", bound=Struct)
 ResponseT = TypeVar("ResponseT", bound=Struct)
 
@@ -167,6 +169,68 @@ class FindPurgedResponse(Struct, frozen=True):
     unused: bool = False
 
 
+class FindRepeatedRequest(Struct, frozen=True):
+    """A query that asks whether an order to erase a document repeats an erasure that was not confirmed."""
+
+    shard_id: int = 0
+    space: str = ""
+    key: str = ""
+    order: EraseOrder = EraseOrder("")
+
+
+class LoggedErasure(Struct, frozen=True):
+    """The position of an erasure in its document's history and in the log.
+
+    changed_since: whether the history has later commands.
+    is_key_reused: whether any of those belongs to a later epoch.
+    """
+
+    epoch: int = 0
+    index: int = 0
+    shard_id: int = 0
+    entry: int = 0
+    time_ms: int = 0
+    changed_since: bool = False
+    is_key_reused: bool = False
+
+
+class FindRepeatedResponse(Struct, frozen=True):
+    """The erasure that an order repeats, if any. is_unclear: whether an earlier leader may have confirmed that erasure."""
+
+    erasure: LoggedErasure | None = None
+    is_unclear: bool = False
+
+
+class FindArchivedRequest(Struct, frozen=True):
+    """A query that asks whether the archive has a shard's log up to `entry`, or if that is 0, up to the leader's last entry.
+
+    is_erasure: whether an operator waits for the confirmation of an erasure in that entry.
+    """
+
+    shard_id: int = 0
+    entry: int = 0
+    is_erasure: bool = False
+
+
+class FindArchivedResponse(Struct, frozen=True):
+    """Whether the archive has a shard's log up to `entry`. obstacle: why it does not."""
+
+    entry: int = 0
+    is_archived: bool = False
+    obstacle: str = ""
+
+
+class FindExpiryRequest(Struct, frozen=True):
+    """A query that asks the leader of the system shard whether objects expire from the archive."""
+
+
+class FindExpiryResponse(Struct, frozen=True):
+    """Whether the node is known to be able to delete expired objects, and whether the store keeps them as old versions."""
+
+    deletes: bool = False
+    keeps_versions: bool = False
+
+
 class FindMiddleRequest(Struct, frozen=True):
     """A query for the key hash that divides a shard's documents into two halves of equal size."""
 
@@ -272,6 +336,9 @@ FIND_PENDING: Final = LeaderMethod("FindPending", FindPendingRequest, FindPendin
 FIND_HELD: Final = LeaderMethod("FindHeld", FindHeldRequest, FindHeldResponse)
 FIND_PURGED: Final = LeaderMethod("FindPurged", FindPurgedRequest, FindPurgedResponse)
 FIND_FAILURES: Final = LeaderMethod("FindFailures", FindFailuresRequest, FindFailuresResponse)
+FIND_REPEATED: Final = LeaderMethod("FindRepeated", FindRepeatedRequest, FindRepeatedResponse)
+FIND_ARCHIVED: Final = LeaderMethod("FindArchived", FindArchivedRequest, FindArchivedResponse)
+FIND_EXPIRY: Final = LeaderMethod("FindExpiry", FindExpiryRequest, FindExpiryResponse)
 FIND_MIDDLE: Final = LeaderMethod("FindMiddle", FindMiddleRequest, FindMiddleResponse)
 SET_MAINTENANCE: Final = LeaderMethod("SetMaintenance", SetMaintenanceRequest, SetMaintenanceResponse)
 EXPLAIN_PLACEMENT: Final = LeaderMethod("ExplainPlacement", ExplainPlacementRequest, ExplainPlacementResponse)

@@ -41,7 +41,17 @@ from cluster.node.admin.shards import (
     safety_copy,
     splits,
 )
-from cluster.node.admin.spaces import deletion, deployments, documents, failures, held_alarms, rollback, searches, transfer
+from cluster.node.admin.spaces import (
+    archived_removals,
+    deletion,
+    deployments,
+    documents,
+    failures,
+    held_alarms,
+    rollback,
+    searches,
+    transfer,
+)
 from cluster.router.auth.roles import planned_call
 
 
@@ -153,6 +163,9 @@ class AdminService:
         serve(leader_messages.FIND_HELD, partial(searches.find_held_as_leader, context))
         serve(leader_messages.FIND_FAILURES, partial(failures.find_failures_as_leader, context))
         serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
+        serve(leader_messages.FIND_REPEATED, partial(archived_removals.find_repeated_as_leader, context))
+        serve(leader_messages.FIND_ARCHIVED, partial(archived_removals.find_archived_as_leader, context))
+        serve(leader_messages.FIND_EXPIRY, partial(archived_removals.find_expiry_as_leader, context))
         serve(leader_messages.FIND_MIDDLE, partial(splits.find_middle_as_leader, context))
         serve(leader_messages.SET_MAINTENANCE, partial(maintenance.set_maintenance_as_leader, context))
         serve(leader_messages.EXPLAIN_PLACEMENT, partial(placement.explain_placement_as_leader, context))

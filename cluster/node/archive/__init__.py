@@ -2,6 +2,7 @@
 
 object_store.py     the client for the archive's object store or directory
 directory_store.py  the store of an archive that is a directory
+paced_uploads.py    the timeouts of uploads to a service
 encryption.py       encryption of archive objects, with keys from a separate file
 uploads.py          uploads objects to the archive from a background thread
 reads.py            downloads objects from the archive

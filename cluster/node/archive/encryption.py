@@ -7,6 +7,9 @@ and its frames are the encrypted chunks of the original object. A prefix can the
 AES-256-GCM also authenticates the object's name, so one object cannot be substituted for another.
 
 The key file has one key per line, as 32 bytes in base64. The first encrypts new objects, and the others decrypt older ones.
+
+Invariant: a process with keys uses no unencrypted object, unless its key file has the line `ACCEPT_UNENCRYPTED`. Anyone who can
+write to the store could forge such an object, so the permission cannot be kept in the store.
 """
 
 from __future__ import annotations
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
 
 KEY_BYTES: Final = 32
 PIECE_BYTES: Final = 16 * 1024
+ACCEPT_UNENCRYPTED: Final = "# moot: accept unencrypted"
+"""A comment, so that nodes of release 0.8 can use the same file."""
 _NONCE_BYTES: Final = 12
 _SETTING: Final = "archive_key_file"
 
@@ -45,17 +50,32 @@ class KeyMissing(KeysInvalid):
     next_step = f"specify the file that contains this key with --key-file, or with `{_SETTING}` on nodes"
 
 
+class NotEncrypted(KeysInvalid):
+    """An archive object is intact but unencrypted, although this process has keys."""
+
+    reason = ConfigurationInvalid.reason
+
+
 class ArchiveKeys:
     """The key ring that encrypts and decrypts archive objects.
 
     keys: the 32-byte keys. Without any, new objects are stored unencrypted and encrypted ones cannot be read.
     file: the path of the key file, for error messages.
+    accepts_unencrypted: whether to read unencrypted objects despite having keys.
     entropy: returns the requested number of random bytes.
     """
 
-    def __init__(self, keys: Sequence[bytes] = (), file: str = "", *, entropy: Callable[[int], bytes] = os.urandom) -> None:
+    def __init__(
+        self,
+        keys: Sequence[bytes] = (),
+        file: str = "",
+        *,
+        accepts_unencrypted: bool = False,
+        entropy: Callable[[int], bytes] = os.urandom,
+    ) -> None:
         self._ciphers = {sha256(b"moot archive key" + key).hexdigest()[:8]: _cipher(key) for key in keys}
         self._file = file
+        self._accepts_unencrypted = accepts_unencrypted or not keys
         self._entropy = entropy
 
     @classmethod
@@ -73,7 +93,7 @@ class ArchiveKeys:
         keys = [_key(line, f"line {number} of {file}") for number, line in lines if line.strip()]
         if not keys:
             raise KeysInvalid(f"{file} contains no keys", field=_SETTING)
-        return cls(keys, file)
+        return cls(keys, file, accepts_unencrypted=ACCEPT_UNENCRYPTED in map(str.strip, text.splitlines()))
 
     def __bool__(self) -> bool:
         """Whether new objects are encrypted."""
@@ -93,12 +113,13 @@ class ArchiveKeys:
         return assemble(Header("", 0, key_id, [len(frame) for frame in frames], wrapped), frames)
 
     def decrypt(self, name: str, stored: bytes, *, whole: bool = True) -> bytes:
-        """Decrypt an object, or return it unchanged if it is not encrypted. Raises ArchiveDamaged or KeyMissing.
+        """Decrypt an object, or return an accepted unencrypted one. Raises ArchiveDamaged, KeyMissing or NotEncrypted.
 
         whole: False if `stored` is only a prefix of the stored object, in which case the result is a prefix too.
         """
         found = encrypted_header(stored)
         if found is None:
+            self._check_unencrypted(name, stored)
             return stored
         header, at = found
         if whole:
@@ -116,6 +137,20 @@ class ArchiveKeys:
         except (InvalidTag, ValueError):
             raise ArchiveDamaged(f"{name} is corrupt, or was stored under a different name", object=name) from None
         return b"".join(pieces)
+
+    def _check_unencrypted(self, name: str, stored: bytes) -> None:
+        """Raise unless an object without the header of an encrypted one may be used.
+
+        An intact one is not reported as corrupt, because restores and retention would then silently do without it.
+        """
+        if self._accepts_unencrypted:
+            return
+        check_digest(name, stored)
+        raise NotEncrypted(
+            f"{name} is not encrypted, so anyone with access to the store may have written it; if the archive was ever used "
+            f"without a key, add the line `{ACCEPT_UNENCRYPTED}` to {self._file or 'the key file'}",
+            field=_SETTING,
+        )
 
     def _unwrap_key(self, name: str, header: Header) -> AESGCM:
         """Unwrap an object's data key, and return the cipher for its chunks."""

@@ -14,10 +14,11 @@ import errno
 import html
 import os
 import re
-import secrets
 from collections.abc import Iterator
+from contextlib import suppress
 from copy import copy
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
@@ -31,7 +32,8 @@ from cluster.node.archive.directory_store import DirectoryStore, create_file
 from cluster.node.archive.encryption import NO_KEYS, ArchiveKeys
 from cluster.node.archive.endpoint import ENDPOINT_FILE, ENDPOINTS, ArchiveEndpoint, endpoint_of
 from cluster.node.archive.mount import MOUNT_FILE, ArchiveMount
-from cluster.shard.archive.names import IDENTITY, KEY, PROBES
+from cluster.node.archive.paced_uploads import SILENCE_S, Pace, PacedUploads
+from cluster.shard.archive.names import EXCLUSIVE, IDENTITY, KEY, PROBES
 from cluster.shard.archive.objects import ObjectGone, seal
 
 KEYS: Final = {
@@ -44,14 +46,16 @@ KEYS: Final = {
     ),
 }
 """For each URL scheme, the alternative sets of environment variables that supply credentials."""
-REQUEST: Final = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
-"""The request timeouts, sized for the largest objects of 32 MiB."""
+REQUEST: Final = {"connect_timeout": timedelta(seconds=10), "timeout": timedelta(days=30)}
+"""The library always limits a request's duration. This limit is out of reach, so that only silence ends a transfer."""
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=20)}
 """The library's retries, which absorb transient errors. Once they are exhausted, the caller decides when to retry."""
 _CAUSE = re.compile(r'status code: (\d+ [^:\n]+)|<Code>(\w+)</Code>|message: "([^"]+)"|error: "([^"]+)"|kind: (Timeout)')
 _MESSAGE = re.compile(r"<Message>([^<\n]+)")
 """The first line of the service's explanation. Azure adds a request ID and a time below it."""
 _NEEDS_CHECKSUM = re.compile(r"<Message>[^<]*(checksum|content-md5)", re.IGNORECASE)
+_IS_RETAINED = re.compile(r"RetentionPolicyNotMet|BlobImmutableDueToPolicy", re.IGNORECASE)
+"""The errors with which Google and Azure refuse to delete an object until it has reached some age."""
 _IS_OFFLINE = re.compile(r"<Code>(InvalidObjectState|BlobArchived)</Code>")
 
 _UNCONDITIONAL: Final = (
@@ -108,10 +112,19 @@ class ObjectStore:
         self._mount = None if self._root is None else ArchiveMount(self._root, data_dir and data_dir / MOUNT_FILE)
         self._library: Any = None if self._root is not None else _library()
         self._credentials = credentials
-        self._remote: Any = None if self._root is not None else _open(self._library, url, credentials)
+        self._pace = Pace()
+        self._remote: Any = None
+        self._uploads: Any = None
+        if self._root is None:
+            self._connect()
         self._endpoint = None
         if self._root is None and data_dir is not None:
             self._endpoint = ArchiveEndpoint(address_of(url), endpoint_of(url), data_dir / ENDPOINT_FILE)
+
+    def _connect(self, **config: str) -> None:
+        connect = partial(_open, self._library, self._url, self._credentials, **config)
+        self._remote = connect(SILENCE_S)
+        self._uploads = PacedUploads(self._remote, connect, self._pace)
 
     def of(self, cluster: str) -> ObjectStore:
         """Return a client for another cluster's directory under the same URL."""
@@ -130,6 +143,19 @@ class ObjectStore:
         else:
             self._find(KEY)
 
+    def check_conditional_writes(self) -> None:
+        """Raise Unavailable unless the store refuses to overwrite an object. Some services silently ignore the condition.
+
+        Nothing else keeps two clusters with the same settings, or two copies of a data directory, from destroying each other's
+        objects.
+        """
+        if self._root is None and self._put(EXCLUSIVE, b"") and self._put(EXCLUSIVE, b""):
+            raise Unavailable(f"{self._url}: {_UNCONDITIONAL}")
+
+    def upload_timeout_s(self, size: int) -> float:
+        """Return how long the upload of an object of this size may take."""
+        return self._pace.timeout_s(size)
+
     def create(self, name: str, body: bytes) -> Created:
         """Store an object unless one with this name exists.
 
@@ -138,24 +164,23 @@ class ObjectStore:
 
         Raises KeyMissing if the existing object cannot be decrypted, or Unavailable, in which case the outcome is unknown.
         """
-        try:
-            created = Created.NEW if self._put(name, self._keys.encrypt(name, body)) else self._compare_existing(name, body)
-        except self._errors as error:
-            is_unconditional = isinstance(error, NotImplementedError) or "<Code>NotImplemented</Code>" in str(error)
-            raise self._unavailable(error, _UNCONDITIONAL if is_unconditional else "") from error
+        created = Created.NEW if self._put(name, self._keys.encrypt(name, body)) else self._compare_existing(name, body)
         self._make_durable(name)
         return created
 
     def _put(self, name: str, body: bytes) -> bool:
-        """Create an object, and return False if one with this name exists."""
-        if self._root is not None:
-            self._client()  # checks the mount
-            return create_file(self._root / self._path(name), body, self._root / self._cluster)
+        """Create an object, and return False if one with this name exists. Raises Unavailable."""
         try:
-            self._put_remote(self._path(name), body)
-        except self._library.exceptions.AlreadyExistsError:
-            return False
-        return True
+            if self._root is not None:
+                self._client()  # checks the mount
+                return create_file(self._root / self._path(name), body, self._root / self._cluster)
+            with suppress(self._library.exceptions.AlreadyExistsError):
+                self._put_remote(self._path(name), body)
+                return True
+        except self._errors as error:
+            is_unconditional = isinstance(error, NotImplementedError) or "<Code>NotImplemented</Code>" in str(error)
+            raise self._unavailable(error, _UNCONDITIONAL if is_unconditional else "") from error
+        return False
 
     def _put_remote(self, path: str, body: bytes) -> Any:
         """Create an object in a service, and return the library's result.
@@ -164,37 +189,49 @@ class ObjectStore:
         sent only once the service has asked for them.
         """
         try:
-            return self._remote.put(path, body, mode="create")
+            return self._uploads.put(path, body, mode="create")
         except self._library.exceptions.BaseError as error:
             if not (self._url.startswith("s3:") and _NEEDS_CHECKSUM.search(str(error))):
                 raise
-        self._remote = _open(self._library, self._url, self._credentials, checksum_algorithm="SHA256")
-        return self._remote.put(path, body, mode="create")
+        self._connect(checksum_algorithm="SHA256")
+        return self._uploads.put(path, body, mode="create")
 
-    def keeps_versions(self) -> bool:
-        """Whether the store retains deleted objects as old versions, as versioned buckets do until a lifecycle rule expires
-        them.
+    def probe_deletion(self, node: str) -> bool:
+        """Check that the store deletes objects, and return whether it keeps them as old versions. Raises Unavailable.
 
         The probe deletes an empty object and tries to read it back, so it cannot detect soft delete, which keeps objects
-        unreadable. Raises Unavailable.
+        unreadable. The object has the node's name, so a store that deletes nothing collects only one per node.
         """
-        client = self._client()
         if self._root is not None:
             return False
 
-        path = self._path(f"{PROBES}{secrets.token_hex(8)}")
+        name = f"{PROBES}{node}"
         try:
-            version = self._put_remote(path, b"")["version"]
-            client.delete(path)
-            if version:
-                client.get(path, options={"version": version})
-            return bool(version)
+            if self.has(name):  # the previous probe could not delete it
+                self._delete_probe(name)
+            version = self._put_remote(self._path(name), b"")["version"]
+            self._delete_probe(name)
+        except self._errors as error:
+            if _IS_RETAINED.search(str(error)):
+                return True
+            raise self._unavailable(error) from error
+        return bool(version) and self._has_version(self._path(name), version)
+
+    def _delete_probe(self, name: str) -> None:
+        self._remote.delete(self._path(name))
+        if self.has(name):
+            raise Unavailable(f"{self._url}: the store acknowledged the deletion of {name}, but still has it")
+
+    def _has_version(self, path: str, version: str) -> bool:
+        try:
+            self._remote.get(path, options={"version": version})
         except FileNotFoundError:
             return False
         except self._library.exceptions.PermissionDeniedError:
-            return True  # a retention policy rejects the deletion, or these credentials cannot read the old version
+            return True  # these credentials cannot read old versions, but the store assigns them
         except self._errors as error:
             raise self._unavailable(error) from error
+        return True
 
     def _compare_existing(self, name: str, body: bytes) -> Created:
         """Compare an existing object with `body`. Encryption is randomized, so this compares plaintext."""
@@ -254,9 +291,12 @@ class ObjectStore:
         """Read up to `size` bytes from the start of an object, or slightly fewer if it is encrypted. Raises like `read`."""
         try:
             start = bytes(self._client().get_range(self._path(name), start=0, length=size))
-            return self._keys.decrypt(name, start, whole=False)
         except self._errors:
             return self.read(name)[:size]  # a range read fails on an empty object; any other error recurs
+        try:
+            return self._keys.decrypt(name, start, whole=False)
+        except ArchiveDamaged:
+            return self.read(name)[:size]  # only the whole object shows whether it is corrupt or unencrypted
 
     def has(self, name: str) -> bool:
         """Whether an object exists. Raises Unavailable."""
@@ -372,11 +412,16 @@ def _library() -> Any:
     return obstore
 
 
-def _open(library: Any, url: str, credentials: str, **config: str) -> Any:
-    """Create the library's client, which reads the region, endpoint and similar options from the environment."""
+def _open(library: Any, url: str, credentials: str, timeout_s: float, **config: str) -> Any:
+    """Create the library's client, which reads the region, endpoint and similar options from the environment.
+
+    timeout_s: how long to wait for the start of a response, and for each further part of it.
+    """
     keys = {} if credentials == "machine" else _keys(url)
     plain = any(os.environ.get(name, "").startswith("http:") for names in ENDPOINTS.values() for name in names)
-    options = {**REQUEST, "allow_http": plain}
+    options = {**REQUEST, "read_timeout": timedelta(seconds=timeout_s), "allow_http": plain}
+    if url.startswith("s3:"):  # some services lack DeleteObjects, and it reports errors inside a successful response
+        config["disable_bulk_delete"] = "true"
     try:
         return library.store.from_url(url, config=keys | config, client_options=options, retry_config=RETRIES)
     except (library.exceptions.BaseError, ValueError) as error:

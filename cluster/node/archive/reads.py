@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Hashable
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.errors import Unavailable
 from cluster.foundation.frozen_heap import drop_frames
@@ -24,8 +25,19 @@ from cluster.shard.archive.objects import Download, ObjectReader
 
 THREADS: Final = 8
 """The number of concurrent reads. A read spends almost all of its time waiting for the store."""
+COPIES_MAX: Final = 2
+"""The number of concurrent reads of one object. A second one overtakes one that hangs; more would only share a slow link."""
 PATIENCE_S: Final = 4.0
 """The timeout of a read for an admin call, slightly below the timeout of the call itself."""
+LATE_KEPT_S: Final = 600.0
+"""How long a read that has timed out stays available to a repetition of its call."""
+
+
+class _LateRead(NamedTuple):
+    """A read that has outlasted its admin call, and the timer that discards it."""
+
+    answer: asyncio.Future[Any]
+    expiry: asyncio.TimerHandle
 
 
 class ArchiveReads:
@@ -42,6 +54,11 @@ class ArchiveReads:
         self._event_loop = asyncio.get_running_loop()
         self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._threads = 0
+        self._reading: Counter[tuple[str | None, str]] = Counter()
+        self._lock = threading.Lock()
+        """Guards `_reading`, which counts the running downloads by cluster and name."""
+        self._late: dict[Hashable, _LateRead] = {}
+        """By question, the oldest first."""
         loop.on_turn.append(self.begin)
 
     def begin(self) -> None:
@@ -50,16 +67,41 @@ class ArchiveReads:
             self._put(partial(self._read, download))
 
     async def ask(self, question: Callable[[ObjectReader], Any]) -> Any:
-        """Call a function with the archive in a thread. Propagates its exceptions, and raises Unavailable on timeout."""
-        answer = self._event_loop.create_future()
-        self._put(partial(self._call, question, answer))
+        """Call a function with the archive in a thread. Propagates its exceptions, and raises Unavailable on timeout.
+
+        The read continues after a timeout, and an equal question gets its result, so that retries succeed over a slow link.
+        """
+        key = (question.func, question.args, *question.keywords.items()) if isinstance(question, partial) else question
+        if key in self._late:
+            answer = self._late[key].answer
+        else:
+            answer = self._event_loop.create_future()
+            self._put(partial(self._call, question, answer))
+        await asyncio.wait([answer], timeout=PATIENCE_S)
+        if not answer.done() or answer.cancelled():
+            self._keep(key, answer)
+            raise Unavailable("the archive did not respond in time")
+
+        outcome = answer.result()
+        if not isinstance(outcome, Exception):
+            return outcome
+        self._forget(key)
         try:
-            async with asyncio.timeout(PATIENCE_S):
-                return await answer
-        except TimeoutError:
-            raise Unavailable("the archive did not respond in time") from None
+            raise outcome
         finally:
-            del answer  # its error refers to this frame
+            del answer, outcome  # the error refers to this frame
+
+    def _keep(self, key: Hashable, answer: asyncio.Future[Any]) -> None:
+        if key in self._late or answer.cancelled():
+            return
+        if len(self._late) == THREADS:
+            self._forget(next(iter(self._late)))
+        self._late[key] = _LateRead(answer, self._event_loop.call_later(LATE_KEPT_S, self._forget, key))
+
+    def _forget(self, key: Hashable) -> None:
+        if (late := self._late.pop(key, None)) is not None:
+            late.answer.cancel()
+            late.expiry.cancel()
 
     def _put(self, job: Callable[[], None]) -> None:
         if self._threads < THREADS:
@@ -69,6 +111,8 @@ class ArchiveReads:
 
     def stop(self) -> None:
         """Stop the threads once they have drained the queue."""
+        for key in list(self._late):
+            self._forget(key)
         for _ in range(self._threads):
             self._queue.put(None)
 
@@ -77,10 +121,16 @@ class ArchiveReads:
             job()
 
     def _read(self, download: Download) -> None:
-        if self._archiver.downloads.wants(download):
-            store = self._store if download.cluster is None else self._store.of(download.cluster)
-            content = _outcome(lambda: download.read(store))
-            self._tell(self._deliver_result, download, content)
+        key = (download.cluster, download.name)
+        with self._lock:
+            if self._reading[key] == COPIES_MAX or not self._archiver.downloads.wants(download):
+                return  # a running read delivers its result to all current waiters
+            self._reading[key] += 1
+        store = self._store if download.cluster is None else self._store.of(download.cluster)
+        content = _outcome(lambda: download.read(store))
+        with self._lock:
+            self._reading -= Counter([key])
+        self._tell(self._deliver_result, download, content)
 
     def _call(self, question: Callable[[ObjectReader], Any], answer: asyncio.Future[Any]) -> None:
         if not answer.done():
@@ -104,9 +154,5 @@ def _outcome(work: Callable[[], object]) -> object:
 
 
 def _answer(answer: asyncio.Future[Any], outcome: object) -> None:
-    if answer.done():
-        return  # the caller has timed out or was cancelled
-    if isinstance(outcome, Exception):
-        answer.set_exception(outcome)
-    else:
+    if not answer.done():
         answer.set_result(outcome)

@@ -27,6 +27,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.admin.node_calls import Row
 from cluster.node.archive.base_checks import BaseVerifier
 from cluster.node.archive.object_store import ObjectStore
+from cluster.node.core.archiving.deletions import DeletionHealth
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.restore.catalog.catalog import Archive
@@ -55,37 +56,52 @@ from cluster.shard.archive.retention import RetainedObjects, needed_for, outlive
 EVERY_S: Final = 24 * 3600.0
 LOOK_EVERY_S: Final = 3600.0
 """How often a node checks whether it should run retention."""
+RETRY_S: Final = 300.0
+"""How soon to try again if a run could not start."""
 PAUSE_S: Final = 0.01
 """The pause between objects, because the thread shares a CPU core with the node."""
 READ_BYTES: Final = (64 * 1024, 32 * 1024 * 1024)
 """How much of a log object to read for its index: first enough for a few thousand shards, and then the whole object."""
 _log = logging.getLogger(__name__)
 
+Report = Callable[[Exception], None]
+
 
 async def delete_outdated(
-    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], known: Callable[[], Awaitable[KnownHistory]]
+    store: ObjectStore,
+    cluster: str,
+    days: int,
+    leads: Callable[[], bool],
+    known: Callable[[], Awaitable[KnownHistory]],
+    health: DeletionHealth,
 ) -> None:
     """Run retention daily until cancelled.
 
     store: this cluster's directory in the archive.
     leads: returns whether this node is responsible for retention.
     known: asks the cluster for its shards and timelines.
+    health: receives the result of each run.
     """
     stopped = threading.Event()
     thread = None
     try:
         while True:
             pause_s = LOOK_EVERY_S
-            if leads() and (thread is None or not thread.is_alive()):
+            if not leads():
+                health.retention_trouble = ""
+            elif thread is None or not thread.is_alive():
                 try:
                     if not (history := await known()).timelines:
                         raise Unavailable("not every shard's leader has confirmed its part of the archive (see moot status)")
-                    arguments = (store, cluster, days, history, stopped)
+                    arguments = (store, cluster, days, history, stopped, health)
                     thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
                     thread.start()
                     pause_s = EVERY_S
                 except Exception as error:  # retention can wait, so its failure must not stop the node
-                    _warn(error)
+                    if _describe(error) != health.retention_trouble:
+                        _warn(error)
+                    health.retention_trouble = _describe(error)
+                    pause_s = RETRY_S
             await asyncio.sleep(pause_s)
     finally:
         stopped.set()
@@ -107,10 +123,18 @@ async def restorable_shards(
     return [(row["shard_id"], row["line"]) for each in reports for row in each.get("restorable", ())]
 
 
-def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, stopped: threading.Event) -> None:
+def _delete(
+    store: ObjectStore, cluster: str, days: int, known: KnownHistory, stopped: threading.Event, health: DeletionHealth
+) -> None:
+    troubles: list[str] = []
+
+    def report(error: Exception) -> None:
+        _warn(error)
+        troubles.append(_describe(error))
+
     deleted = 0
     try:
-        for name, is_outdated in judge_objects(store, cluster, days, wall_ms(), known):
+        for name, is_outdated in judge_objects(store, cluster, days, wall_ms(), known, report):
             if is_outdated:
                 store.delete(name)
                 deleted += 1
@@ -122,7 +146,12 @@ def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, st
                 log_event("archive_trimmed", deleted=deleted, days=days),
             )
     except Exception as error:
-        _warn(error)
+        report(error)
+    health.retention_trouble = troubles[-1] if troubles else ""
+
+
+def _describe(error: Exception) -> str:
+    return str(error) if isinstance(error, ClusterError) else repr(error)
 
 
 def _warn(error: Exception) -> None:
@@ -133,8 +162,12 @@ def _warn(error: Exception) -> None:
     )
 
 
-def judge_objects(store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory) -> Iterator[tuple[str, bool]]:
+def judge_objects(
+    store: ObjectStore, cluster: str, days: int, now_ms: int, known: KnownHistory, report: Report = _warn
+) -> Iterator[tuple[str, bool]]:
     """Yield the name of each examined object and whether it has expired, in deletion order.
+
+    report: receives each corrupt object because of which expired ones are kept.
 
     Raises Unavailable, or ArchiveDamaged if a bundle is missing or the archive contains a foreign history.
     """
@@ -147,14 +180,14 @@ def judge_objects(store: ObjectStore, cluster: str, days: int, now_ms: int, know
     hints = list(map(parse_hint, store.names(HINTS)))
     abandoned = [each for each in hints if isinstance(each, IsolationHint)]
     checks = BaseVerifier(Archive(store, cluster))
-    needed = yield from _find_needed(checks, days, complete, abandoned, now_ms, known)
+    needed = yield from _find_needed(checks, days, complete, abandoned, now_ms, known, report)
     if needed is None:
         return
 
     logs = []
     kept = []
     for name, day in _logs_before(store, needed.day):
-        parts = _parts(store, cluster, name)
+        parts = _parts(store, cluster, name, report)
         for part in parts or ():
             _check_known(known, name, part.shard, part.timeline, day)
         if parts is None or needed.has_log(parts):
@@ -181,7 +214,7 @@ def judge_objects(store: ObjectStore, cluster: str, days: int, now_ms: int, know
             for page in store.pages(day):
                 yield from [(name, not needed.has_pack(name)) for name in page]
     for name in unreadable:
-        _warn(ArchiveDamaged(f"{name} cannot be read, so all large files are kept, even erased data", object=name))
+        report(ArchiveDamaged(f"{name} cannot be read, so all large files are kept, even erased data", object=name))
         needed = needed._replace(files_day="")
 
     again = [each for each in hints if isinstance(each, FileReuseHint)]
@@ -224,6 +257,7 @@ def _find_needed(
     abandoned: list[IsolationHint],
     now_ms: int,
     known: KnownHistory,
+    report: Report,
 ) -> Generator[tuple[str, bool], None, RetainedObjects | None]:
     """Return the result of `needed_for`, ignoring bases that are unreadable or come from an abandoned run.
 
@@ -237,7 +271,8 @@ def _find_needed(
             break
 
         for base in unread:
-            if not any(run.taints(base, usable[base]) for run in abandoned) and (yield from _read(checks, base, usable[base])):
+            is_tainted = any(run.taints(base, usable[base]) for run in abandoned)
+            if not is_tainted and (yield from _read(checks, base, usable[base], report)):
                 sound.add(base)
                 continue
             del usable[base]
@@ -246,11 +281,11 @@ def _find_needed(
     return needed
 
 
-def _read(checks: BaseVerifier, base: BaseName, end: BaseEnd) -> Generator[tuple[str, bool], None, bool]:
+def _read(checks: BaseVerifier, base: BaseName, end: BaseEnd, report: Report) -> Generator[tuple[str, bool], None, bool]:
     """Read a base, and return whether it can be restored."""
     for name, damage in checks.read(base, end):
         if damage is not None:
-            _warn(damage)
+            report(damage)
             return False
         yield name, False
     return True
@@ -264,7 +299,7 @@ def _logs_before(store: ObjectStore, day: str) -> Iterator[tuple[str, str]]:
                 yield from [(name, log.day) for name in page if (log := parse_log_name(name)) is not None]
 
 
-def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
+def _parts(store: ObjectStore, cluster: str, name: str, report: Report) -> list[LogPart] | None:
     """Return the index of a log object, or None if it is unreadable. Such an object is kept, because a shard may need it."""
     for size in READ_BYTES:
         with suppress(ArchiveDamaged):
@@ -272,5 +307,5 @@ def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
                 return decode_parts(name, store.start(name, size), cluster)
             except ObjectGone:  # another node has just deleted it
                 return None
-    _warn(ArchiveDamaged(f"{name} cannot be read, so it is kept with all later large files, even erased data", object=name))
+    report(ArchiveDamaged(f"{name} cannot be read, so it is kept with all later large files, even erased data", object=name))
     return None

@@ -57,8 +57,9 @@ def build_services(
         from cluster.node.archive.reads import ArchiveReads
         from cluster.node.archive.uploads import ArchiveUploader
 
-        archiving = ArchiveUploader(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
-        archive_reads = ArchiveReads(loop, archiver, archiving.store)
+        own = store.of(storage.cluster_id.hex())
+        archiving = ArchiveUploader(loop, archiver, own, loop.core.node, deletes=bool(config.archive_days))
+        archive_reads = ArchiveReads(loop, archiver, own)
     return Services(code, archiving, archive_reads, None if export is None else build_tracing(config, loop, export))
 
 

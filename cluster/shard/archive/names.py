@@ -12,7 +12,8 @@
     erased/SHARD-TIMELINE-ENTRY-OFFSET        marks a command that erased a document (`cluster.shard.archive.erasure_markers`)
     hint/KIND-...                             a fact from the log that retention needs (`cluster.shard.archive.hints`)
     restores/N                                a marker that the cluster was restored for the Nth time
-    probe/TOKEN                               an empty object that tests for versioning, and is deleted at once
+    probe/NODE                                an empty object that tests deletion and versioning, and is deleted at once
+    probe/_exclusive                          an empty object that nodes try to overwrite, to test conditional writes
     key                                       a key check. A node that cannot read it has the wrong key and writes nothing
 
 WRITER stands for NODE-BOOT-NUMBER.
@@ -43,6 +44,7 @@ elsewhere.
 """
 RESTORES = "restores/"
 PROBES = "probe/"
+EXCLUSIVE = f"{PROBES}_exclusive"
 ERASED = "erased/"
 HINTS = "hint/"
 KEY = "key"

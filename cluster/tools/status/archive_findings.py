@@ -20,12 +20,18 @@ def archive_findings(archive: dict[str, Any] | None) -> Iterator[Finding]:
         if row["ended"]:
             text = f"{row['node_id']} has stopped archiving: {row['ended']}"
             yield finding("warning", "archive", text, f"fix the cause, then restart {row['node_id']}")
-    for why in dict.fromkeys(row["trouble"] for row in archive["nodes"] if row["trouble"] and not row["ended"]):
-        nodes = ", ".join(row["node_id"] for row in archive["nodes"] if row["trouble"] == why)
+    for nodes, why in _by_trouble([row for row in archive["nodes"] if not row["ended"]], "trouble"):
         text = f"{nodes} cannot write to the archive: {why}"
         yield finding(
             "warning", "archive", text, "check that it is reachable and accepts the node's credentials; commands are unaffected"
         )
+
+    for nodes, why in _by_trouble(archive["nodes"], "probe_trouble"):
+        text = f"{nodes} cannot delete from the archive, so erased data may stay there: {why}"
+        yield finding("warning", "archive", text, "allow the nodes to delete objects, or set archive_days = 0")
+    for nodes, why in _by_trouble(archive["nodes"], "retention_trouble"):
+        text = f"the last retention run on {nodes} failed, so expired and erased data stays in the archive: {why}"
+        yield finding("warning", "archive", text, "fix the cause; the next run follows within a day")
 
     yield from _incomplete_archive(archive["nodes"])
     if any(row["replaces"] for row in archive["nodes"]):
@@ -43,6 +49,12 @@ def archive_findings(archive: dict[str, Any] | None) -> Iterator[Finding]:
     if archive["nodes_without"]:
         text = f"{', '.join(archive['nodes_without'])}: no archive is configured, so shards led there are not archived"
         yield finding("warning", "archive", text, "configure the same archive on all nodes")
+
+
+def _by_trouble(rows: list[dict[str, Any]], key: str) -> Iterator[tuple[str, str]]:
+    """Yield each distinct error under a key, preceded by the nodes that report it."""
+    for why in dict.fromkeys(row[key] for row in rows if row[key]):
+        yield ", ".join(row["node_id"] for row in rows if row[key] == why), why
 
 
 def is_archive_complete(rows: list[dict[str, Any]], nodes_without: list[str]) -> bool:

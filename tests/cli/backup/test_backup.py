@@ -21,7 +21,7 @@ from cluster.cli.backup.restore_target import claim_directory
 from cluster.errors import ConfigurationInvalid, InvalidRequest, StorageFull, Unavailable
 from cluster.foundation.humanize import moment
 from cluster.ids import NodeId, ShardId
-from cluster.node.archive.encryption import ArchiveKeys
+from cluster.node.archive.encryption import ACCEPT_UNENCRYPTED, ArchiveKeys
 from cluster.node.archive.object_store import Created, ObjectStore
 from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.cluster_file import load_cluster_file
@@ -394,6 +394,19 @@ def test_an_encrypted_archive_is_restored_with_its_key_file_alone(written: Path,
         assert "--key-file" in refused.output
         done = moot(command[0], tmp_path / "archive", *command[1:], "--key-file", key_file)
         assert done.exit_code == 0, done.output
+
+
+@pytest.mark.slow
+def test_with_a_key_file_unencrypted_objects_are_restored_only_if_it_accepts_them(written: Path, tmp_path: Path) -> None:
+    key_file, target = tmp_path / "archive.key", tmp_path / "n1"
+    key_file.write_text(b64encode(b"1" * 32).decode())
+    archive = shutil.copytree(written, tmp_path / "archive")
+    for command in (("verify",), ("restore", target, "--skip-unreadable")):
+        refused = moot(command[0], archive, *command[1:], "--key-file", key_file)
+        assert (refused.exit_code, ACCEPT_UNENCRYPTED in refused.output, target.exists()) == (2, True, False)
+    key_file.write_text(f"{key_file.read_text()}\n{ACCEPT_UNENCRYPTED}\n")
+    done = moot("restore", archive, target, "--key-file", key_file)
+    assert done.exit_code == 0, done.output
 
 
 async def test_alarms_are_released_at_a_rate(node: ScriptedNode, tmp_path: Path) -> None:

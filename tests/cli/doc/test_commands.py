@@ -97,6 +97,8 @@ def test_an_erasure_reports_whether_digests_of_claims_remain(cluster, keeps_clai
         "archive_clear": None,
         "archive_keeps": False,
         "archive_keeps_versions": False,
+        "archive_clear_unknown": False,
+        "changed_since": False,
         "key_clear": None,
         "keeps_claims": keeps_claims,
     }

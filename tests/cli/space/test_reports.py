@@ -89,7 +89,15 @@ def test_a_deletion_reports_that_it_is_unfinished(cluster):
     cluster.answers["GetPlan"] = planned(data=["all documents are deleted"])
     cluster.answers["DeleteSpace"] = {"changed": True, "waiting_for": "shard 2 is unavailable"}
     done = cluster.moot("space delete chat --yes --wait 0 --json").json
-    assert done == {"space": "chat", "changed": True, "done": False, "archive_clear": None, "archive_keeps": False}
+    assert done == {
+        "space": "chat",
+        "changed": True,
+        "done": False,
+        "archive_clear": None,
+        "archive_keeps": False,
+        "archive_keeps_versions": False,
+        "archive_clear_unknown": False,
+    }
 
 
 @pytest.mark.parametrize(

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from cluster.errors import ArchiveDamaged, ConfigurationInvalid
 from cluster.ids import LogIndex, ShardId
-from cluster.node.archive.encryption import NO_KEYS, PIECE_BYTES, ArchiveKeys, KeyMissing
+from cluster.node.archive.encryption import ACCEPT_UNENCRYPTED, NO_KEYS, PIECE_BYTES, ArchiveKeys, KeyMissing, NotEncrypted
 from cluster.shard.archive.logs import LogPart, decode_parts
 from cluster.shard.archive.objects import seal
 
@@ -43,8 +42,20 @@ def test_a_corrupt_object_is_never_decrypted() -> None:
     stored = KEYS.encrypt("log/1", OBJECT)
     for at in range(len(stored)):
         damaged = stored[:at] + bytes((stored[at] ^ 1,)) + stored[at + 1 :]
-        with suppress(ArchiveDamaged):
-            assert KEYS.decrypt("log/1", damaged) == damaged, "it is no encrypted object any more"
+        with pytest.raises(ArchiveDamaged):
+            KEYS.decrypt("log/1", damaged)
+
+
+def test_an_unencrypted_object_is_used_only_if_the_key_file_says_so(tmp_path: Path) -> None:
+    path = tmp_path / "archive.key"
+    path.write_text(f"{line(NEW)}\n")
+    with pytest.raises(NotEncrypted, match=f"log/1 is not encrypted.* add the line `{ACCEPT_UNENCRYPTED}` to {path}"):
+        ArchiveKeys.load(str(path)).decrypt("log/1", OBJECT)
+
+    path.write_text(f"{line(NEW)}\n {ACCEPT_UNENCRYPTED}\r\n")
+    keys = ArchiveKeys.load(str(path))
+    assert keys.decrypt("log/1", OBJECT) == NO_KEYS.decrypt("log/1", OBJECT) == OBJECT
+    assert SECRET not in keys.encrypt("log/1", SECRET)
 
 
 def test_the_first_bytes_are_enough_to_see_whose_entries_an_object_has() -> None:
@@ -55,10 +66,10 @@ def test_the_first_bytes_are_enough_to_see_whose_entries_an_object_has() -> None
     assert KEYS.decrypt("log/1", stored[:500], whole=False) == b""
 
 
-def test_a_new_key_set_reads_objects_of_older_keys_and_unencrypted_ones() -> None:
+def test_a_new_key_set_reads_objects_of_older_keys() -> None:
     before = ArchiveKeys([OLD]).encrypt("log/1", OBJECT)
     both = ArchiveKeys([NEW, OLD])
-    assert both.decrypt("log/1", before) == both.decrypt("log/1", OBJECT) == OBJECT
+    assert both.decrypt("log/1", before) == OBJECT
     assert KEYS.decrypt("log/1", both.encrypt("log/1", OBJECT)) == OBJECT, "new objects need the first key alone"
     for keys, known in ((KEYS, "the key file has"), (NO_KEYS, "no key is configured")):
         with pytest.raises(KeyMissing, match=f"log/1 is encrypted with key [0-9a-f]{{8}}, but {known}"):

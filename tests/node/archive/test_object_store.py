@@ -26,13 +26,13 @@ from cluster.client import connect
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.node.archive import object_store
 from cluster.node.archive.directory_store import DRAFTS_KEPT_S
-from cluster.node.archive.encryption import NO_KEYS, ArchiveKeys, KeyMissing
+from cluster.node.archive.encryption import NO_KEYS, ArchiveKeys, KeyMissing, NotEncrypted
 from cluster.node.archive.endpoint import ENDPOINTS, endpoint_of
 from cluster.node.archive.mount import MOUNT_FILE
 from cluster.node.archive.object_store import Created, ObjectStore
 from cluster.node.node import Node
 from cluster.shard.archive.names import IDENTITY
-from cluster.shard.archive.objects import ObjectGone
+from cluster.shard.archive.objects import ObjectGone, seal
 from tests.node.core.archiving.store import add, started
 from tests.node.membership.founding import a_cluster, comes
 
@@ -204,11 +204,16 @@ def test_the_store_has_nothing_of_an_encrypted_object_but_its_name_and_size(tmp_
     assert b"dear diary" not in (tmp_path / "c1" / "log" / "1").read_bytes()
 
 
-def test_what_was_stored_before_encryption_began_counts_and_stays_readable(tmp_path):
-    ObjectStore(str(tmp_path), "c1").create("code/1", b"bundle")
+def test_what_was_stored_before_encryption_began_counts_only_if_the_keys_accept_it(tmp_path):
+    body = seal("c1", 0, None, [b"bundle"])
+    ObjectStore(str(tmp_path), "c1").create("code/1", body)
     store = ObjectStore(str(tmp_path), "c1", keys=ArchiveKeys([b"1" * 32]))
-    assert store.create("code/1", b"bundle") is Created.THERE
-    assert store.read("code/1") == b"bundle"
+    for call in (store.read, lambda name: store.start(name, 20), lambda name: store.create(name, body)):
+        with pytest.raises(NotEncrypted):
+            call("code/1")
+    store = ObjectStore(str(tmp_path), "c1", keys=ArchiveKeys([b"1" * 32], accepts_unencrypted=True))
+    assert store.create("code/1", body) is Created.THERE
+    assert store.read("code/1") == body
 
 
 def test_a_node_with_the_wrong_key_fails_before_it_stores_anything(tmp_path):
@@ -407,14 +412,14 @@ def test_a_service_without_conditional_writes_is_named_as_the_cause(monkeypatch,
 
 def test_a_bucket_that_keeps_deleted_objects_is_detected(service, monkeypatch, tmp_path):
     monkeypatch.setenv("AWS_ENDPOINT_URL", service)
-    assert not ObjectStore(str(tmp_path), "c1").keeps_versions()
+    assert not ObjectStore(str(tmp_path), "c1").probe_deletion("n1")
     buckets = boto3.client("s3", endpoint_url=service, region_name="us-east-1")
     buckets.create_bucket(Bucket="versions")
     for status, keeps in (("", False), ("Enabled", True), ("Suspended", False)):
         if status:
             buckets.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": status})
         store = ObjectStore("s3://versions/x", "c1")
-        assert store.keeps_versions() is keeps, status
+        assert store.probe_deletion("n1") is keeps, status
         assert store.names("") == [], "it leaves nothing that is listed"
 
 
@@ -461,7 +466,7 @@ def test_a_bucket_with_object_lock_gets_checksums_and_keeps_what_is_deleted(serv
         assert store.names("") == []
         assert store.create("a", b"y") is Created.NEW
         assert len(refused) == 1
-        assert ObjectStore(f"s3://{bucket}", "c1").keeps_versions()
+        assert ObjectStore(f"s3://{bucket}", "c1").probe_deletion("n1")
 
 
 def test_an_object_in_glacier_is_named_with_the_remedy(service, monkeypatch):
@@ -533,11 +538,11 @@ async def test_an_erasure_says_that_the_bucket_keeps_old_versions(service, monke
         await client.create("note", "a")
         archiver = node.core.archiver
         assert archiver is not None
-        await comes(lambda: archiver.uploads.keeps_versions)
+        await comes(lambda: archiver.deletions.keeps_versions)
         assert (await client.admin("GetStatus")).archive.keeps_versions
         erased = await client.admin("EraseDocument", document={"space": "note", "key": "a"}, reason="#12")
         assert erased.archive_keeps_versions
-        assert erased.archive_clear_ms
+        assert not erased.archive_clear_ms
 
 
 def test_a_name_that_conflicts_but_does_not_exist_is_an_error(monkeypatch):
@@ -622,7 +627,7 @@ def test_azure_never_prefers_the_machine_to_keys(opened, monkeypatch):
 def test_only_the_setting_leaves_credentials_to_the_machine(opened, monkeypatch):
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     ObjectStore("s3://bucket/x", "c1", "machine")
-    assert opened[0][1]["config"] == {}
+    assert opened[0][1]["config"] == {"disable_bulk_delete": "true"}
 
 
 def test_plain_http_is_allowed_only_for_a_service_that_has_such_an_address(opened, monkeypatch):

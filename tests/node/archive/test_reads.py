@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,7 +12,7 @@ import pytest
 
 from cluster.errors import ArchiveDamaged, Unavailable
 from cluster.node.archive import reads as archive_reads
-from cluster.node.archive.reads import THREADS, ArchiveReads
+from cluster.node.archive.reads import COPIES_MAX, THREADS, ArchiveReads
 from cluster.node.core.archiving.downloads import Downloads
 from cluster.shard.archive.objects import Download
 
@@ -89,4 +90,48 @@ async def test_operators_get_a_result_an_error_or_a_timeout(monkeypatch: pytest.
     with pytest.raises(Unavailable, match="did not respond"):
         await reads.ask(lambda store: away.wait())
     away.set()
+    reads.stop()
+
+
+async def test_a_repeated_question_gets_the_result_of_the_read_that_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    arrived, read = threading.Event(), []
+
+    def slowly(name: str, store: object) -> str:
+        read.append(name)
+        arrived.wait()
+        return name
+
+    reads = ArchiveReads(SimpleNamespace(on_turn=[]), None, None)  # type: ignore[arg-type]
+    monkeypatch.setattr(archive_reads, "PATIENCE_S", 0.0)
+    for name in "aaab":
+        with pytest.raises(Unavailable, match="did not respond"):
+            await reads.ask(partial(slowly, name))
+    monkeypatch.setattr(archive_reads, "PATIENCE_S", 60.0)
+    arrived.set()
+    assert [await reads.ask(partial(slowly, name)) for name in "aba"] == ["a", "b", "a"]
+    assert sorted(read) == ["a", "b"]
+    reads.stop()
+
+
+async def test_repeated_requests_for_a_slow_object_do_not_occupy_all_threads() -> None:
+    arrived, answers = threading.Event(), asyncio.Queue()
+    downloads, read = Downloads(), []
+
+    def slowly(name: str) -> bytes:
+        read.append(name)
+        if name == "slow":
+            arrived.wait()
+        return name.encode()
+
+    loop: Any = SimpleNamespace(on_turn=[], on_stored=lambda answer: answer(1.0))
+    archiver: Any = SimpleNamespace(downloads=downloads, take_downloads=downloads.take)
+    reads = ArchiveReads(loop, archiver, SimpleNamespace(read=slowly))  # type: ignore[arg-type]
+    for name in ["slow"] * 2 * THREADS + ["quick"]:
+        downloads.drop(name)
+        downloads.add(Download(name, bytes.upper), lambda content, now_ms: answers.put_nowait(content))
+    reads.begin()
+    assert await answers.get() == b"QUICK"
+    assert read.count("slow") <= COPIES_MAX
+    arrived.set()
+    assert await answers.get() == b"SLOW"
     reads.stop()

@@ -7,6 +7,7 @@ import logging
 import threading
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from cluster.node.archive import retention
 from cluster.node.archive.object_store import ObjectStore
 from cluster.node.archive.retention import delete_outdated, judge_objects
 from cluster.node.core.archiving.config import ArchiveConfig
+from cluster.node.core.archiving.deletions import DeletionHealth
 from cluster.node.core.archiving.identity.known_timelines import KnownHistory
 from cluster.node.node import Node
 from cluster.node.restore.catalog.catalog import Archive, Catalog
@@ -349,6 +351,8 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
     monkeypatch, caplog, folder
 ) -> None:
     monkeypatch.setattr(retention, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(retention, "RETRY_S", 0)
+    health = DeletionHealth()
     ran, loop, asked = asyncio.Event(), asyncio.get_running_loop(), []
     monkeypatch.setattr(retention, "_delete", lambda *arguments: loop.call_soon_threadsafe(ran.set))
 
@@ -360,9 +364,10 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
     async def known() -> KnownHistory:
         if len(asked) == 3:
             raise KeyError("a malformed status")
+        assert health.is_failing
         return KNOWN if len(asked) > 4 else KNOWN._replace(timelines={})
 
-    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, known))
+    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, known, health))
     task.add_done_callback(lambda _: ran.set())
     await ran.wait()
     assert len(asked) == 5
@@ -374,6 +379,7 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
 @pytest.mark.slow
 async def test_real_nodes_confirm_their_timelines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "LOOK_EVERY_S", 0.1)
+    monkeypatch.setattr(retention, "RETRY_S", 0.1)
     runs, loop = asyncio.Queue(), asyncio.get_running_loop()
     monkeypatch.setattr(retention, "_delete", lambda *arguments: loop.call_soon_threadsafe(runs.put_nowait, arguments[3]))
     (tmp_path / "archive").mkdir()
@@ -411,7 +417,7 @@ def run(written: Written, folder: ObjectStore, monkeypatch: pytest.MonkeyPatch):
     """Deletes once, as the thread of a node does on the last day."""
     monkeypatch.setattr(retention, "PAUSE_S", 0)
     monkeypatch.setattr(retention, "wall_ms", lambda: written.now_ms)
-    return lambda stopped: retention._delete(folder, CLUSTER, KEPT, KNOWN, stopped)
+    return lambda stopped, health=None: retention._delete(folder, CLUSTER, KEPT, KNOWN, stopped, health or DeletionHealth())
 
 
 def test_a_node_deletes_until_it_stops(run, written: Written, folder: ObjectStore, monkeypatch) -> None:  # type: ignore[no-untyped-def]
@@ -433,6 +439,23 @@ def test_a_store_that_refuses_is_named_in_the_log(run, monkeypatch, caplog) -> N
     run(threading.Event())
     [told] = caplog.records
     assert (told.levelname, "403 Forbidden" in told.message, told.exc_info) == ("WARNING", True, None)
+
+
+@pytest.mark.parametrize("fault", ["denied", "bug", "corrupt"])
+def test_a_run_that_keeps_expired_objects_is_reported_until_one_succeeds(run, written, folder, tmp_path, monkeypatch, fault):
+    health = DeletionHealth()
+    log = tmp_path / CLUSTER / next(name for name in outdated(written, folder) if name.startswith(LOGS))
+    intact = log.read_bytes()
+    with monkeypatch.context() as patched:
+        if fault == "corrupt":
+            log.write_bytes(b"")
+        else:
+            patched.setattr(folder, "delete", Mock(side_effect=Unavailable("403") if fault == "denied" else KeyError()))
+        run(threading.Event(), health)
+    assert {"denied": "403", "bug": "KeyError", "corrupt": f"{log.name} cannot be read"}[fault] in health.retention_trouble
+    log.write_bytes(intact)
+    run(threading.Event(), health)
+    assert not health.is_failing
 
 
 def test_a_large_file_stays_while_its_shard_gets_no_base(tmp_path: Path) -> None:

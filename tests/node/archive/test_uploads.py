@@ -17,6 +17,7 @@ from cluster.node.archive import uploads
 from cluster.node.archive.encryption import KeyMissing
 from cluster.node.archive.object_store import Created
 from cluster.node.archive.uploads import ArchiveUploader
+from cluster.node.core.archiving.deletions import DeletionHealth
 from cluster.node.core.archiving.uploads import Uploads
 from cluster.shard.archive.objects import Upload
 
@@ -34,19 +35,22 @@ class Rig:
         self.told = asyncio.Event()
         """Set when the pump hears something."""
         loop: Any = SimpleNamespace(on_turn=[], on_stored=self.on_stored)
-        archiver: Any = SimpleNamespace(uploads=self.uploads, take_uploads=self.uploads.take)
+        self.deletions = DeletionHealth()
+        archiver: Any = SimpleNamespace(uploads=self.uploads, deletions=self.deletions, take_uploads=self.uploads.take)
         self.key_missing = ""
         """Why the store cannot be used with the keys of this node."""
         self.looks = 0
-        store: Any = SimpleNamespace(create=self.create, check_keys=self.check_keys, keeps_versions=self.keeps_versions)
-        self.archiving = ArchiveUploader(loop, archiver, store, deletes=True)
+        store: Any = SimpleNamespace(create=self.create, check_keys=self.check_keys, probe_deletion=self.probe_deletion)
+        store.check_conditional_writes = Mock()
+        store.upload_timeout_s = Mock(return_value=0.0)
+        self.archiving = ArchiveUploader(loop, archiver, store, "n1", deletes=True)
         (self.turn,) = loop.on_turn
 
     def check_keys(self) -> None:
         if self.key_missing:
             raise KeyMissing(self.key_missing)
 
-    def keeps_versions(self) -> bool:
+    def probe_deletion(self, node: str) -> bool:
         self.looks += 1
         return True
 
@@ -140,15 +144,28 @@ async def test_a_copied_data_directory_ends_archiving(begun, told):
     assert rig.uploads.ended in told.text
 
 
-@pytest.mark.parametrize(("again", "warned"), [(Created.THERE, False), (Created.NEW, True), (Unavailable("busy"), False)])
-async def test_a_service_that_overwrites_objects_is_detected_on_the_first_object(begun, again, warned, told):
-    rig = begun(Created.NEW, again, Created.NEW, Created.THERE)
+async def test_nothing_is_stored_in_a_service_that_overwrites_objects(begun):
+    rig = begun(Created.NEW, Created.NEW)
+    rig.archiving.store.check_conditional_writes = check = Mock(side_effect=[Unavailable("it overwrites"), None])
     await rig.ship("a")
-    assert ("conditional writes" in told.text) == warned
+    assert (rig.uploads.trouble, rig.created) == ("it overwrites", [])
+    rig.uploads.tick(rig.uploads.deadline_ms)
+    await rig.hear()
     await rig.ship("b")
-    checked_again = isinstance(again, Unavailable)
-    assert rig.created == ["a", "a", "b", "b"][: 4 if checked_again else 3]
-    assert rig.uploads.trouble == ""
+    assert (rig.uploads.trouble, rig.created, check.call_count) == ("", ["a", "b"], 2)
+
+
+async def test_a_large_upload_is_not_reported_while_it_has_time_left(begun):
+    rig = begun(Created.NEW)
+    event_loop, began = asyncio.get_running_loop(), asyncio.Event()
+    rig.archiving.store.upload_timeout_s.return_value = 3_600.0
+    rig.archiving.store.create = lambda *upload: event_loop.call_soon_threadsafe(began.set) and rig.create(*upload)
+    rig.open.clear()
+    rig.add("a")
+    rig.turn()
+    await began.wait()
+    rig.archiving._give_up()
+    assert not rig.told.is_set()
 
 
 async def test_a_node_without_the_key_of_the_archive_stores_nothing_until_it_has_it(begun, told):
@@ -184,17 +201,26 @@ async def test_a_node_stops_while_its_store_hangs(begun):
 async def test_a_node_checks_daily_how_the_store_handles_deleted_objects(begun):
     rig = begun(Unavailable("down"), Created.THERE, Created.THERE, Created.THERE)
     await rig.ship("a")
-    assert (rig.looks, rig.uploads.keeps_versions) == (0, False)
+    assert (rig.looks, rig.deletions.keeps_versions) == (0, False)
     for name in "bcd":
         await rig.ship(name)
-    assert (rig.looks, rig.uploads.keeps_versions) == (1, True)
+    assert (rig.looks, rig.deletions.keeps_versions) == (1, True)
 
 
-async def test_a_failed_store_check_stops_nothing(begun, monkeypatch):
+async def test_a_failed_probe_is_recorded_stops_nothing_and_is_repeated(begun, monkeypatch, told):
     """Looking for a folder on a network disk can raise OSError."""
-    monkeypatch.setattr(uploads, "PATIENCE_S", 5)
-    rig = begun(Created.THERE, Created.THERE)
-    rig.archiving.store.keeps_versions = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
+    rig = begun(*[Created.THERE] * 4)
+    rig.archiving.store.probe_deletion = probe = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
     for name in "ab":
         await rig.ship(name)
     assert (rig.uploads.trouble, rig.created) == ("", ["a", "b"])
+    assert "Stale file handle" in rig.deletions.probe_trouble
+    assert "Stale file handle" in told.text
+
+    event_loop, probed = asyncio.get_running_loop(), asyncio.Event()
+    probe.side_effect = lambda node: not event_loop.call_soon_threadsafe(probed.set)
+    monkeypatch.setattr(uploads, "PROBE_RETRY_S", 0.0)
+    await rig.ship("c")
+    await probed.wait()
+    await rig.ship("d")
+    assert rig.deletions == DeletionHealth(is_probed=True)

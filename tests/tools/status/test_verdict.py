@@ -11,7 +11,7 @@ from tests.tools.status.facts import cluster_of
 
 FAULTS = ("", "dead", "silent", "full", "halted", "incomplete", "replaying")
 ARCHIVE = dict.fromkeys(("ended", "trouble", "replaces", "keeps_versions", "lacks_files", "archive_id"), "")
-ARCHIVE |= {"restorable": []}
+ARCHIVE |= {"restorable": [], "probe_trouble": "", "retention_trouble": ""}
 ARCHIVE |= {"files_to_fetch": 0, "shards_cut": [], "shards_without_base": [], "shards_without_packs": []}
 ARCHIVE |= {"node_id": "n1", "location": "s3://b/moot", "key_file": "", "machine_credentials": False}
 

@@ -1,17 +1,18 @@
 """The admin calls that act on spaces and their documents.
 
-deployments.py  deploys the code of spaces
-rollback.py     rolls a space back to its previous code
-commits.py      looks up deployed code, and commits deployments
-restamps.py     moves the code of a space to the current bundle format
-searches.py     searches documents for the handlers and fields that a deployment would remove
-links.py        finds the links between spaces that a deployment would break
-documents.py    reads the history of a document, and inspects, repairs, thaws, forks or erases it
-failures.py     lists, repeats and dismisses the failed commands that nobody retries
-held_alarms.py  releases the alarms and asks of a restored cluster
-deletion.py     deletes spaces
-examples.py     decides whether a deployment replaces an example
-hosts.py        changes the host names of spaces
-transfer.py     exports and imports the documents and files of a space
-local_pages.py  reads the pages of an export from this node's own replicas
+deployments.py        deploys the code of spaces
+rollback.py           rolls a space back to its previous code
+commits.py            looks up deployed code, and commits deployments
+restamps.py           moves the code of a space to the current bundle format
+searches.py           searches documents for the handlers and fields that a deployment would remove
+links.py              finds the links between spaces that a deployment would break
+documents.py          reads the history of a document, and inspects, repairs, thaws, forks or erases it
+failures.py           lists, repeats and dismisses the failed commands that nobody retries
+held_alarms.py        releases the alarms and asks of a restored cluster
+deletion.py           deletes spaces
+archived_removals.py  confirms erasures and deletions once the archive has them
+examples.py           decides whether a deployment replaces an example
+hosts.py              changes the host names of spaces
+transfer.py           exports and imports the documents and files of a space
+local_pages.py        reads the pages of an export from this node's own replicas
 """

@@ -10,9 +10,8 @@ from cluster.ids import SYSTEM_SHARD, SYSTEM_SPACE, ShardId, check_space
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import FIND_PURGED, FindPurgedRequest, FindPurgedResponse
 from cluster.node.admin.plans import Prepared, plan_of
+from cluster.node.admin.spaces.archived_removals import archive_expiry, await_archived
 from cluster.node.admin.spaces.commits import wait_until_known
-from cluster.shard.archive.names import DAY_MS
-from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.purging import holds_documents
 from cluster.shard.system.program import DELETE_SPACE_CHANNEL
@@ -48,13 +47,9 @@ async def prepare_deletion(context: AdminContext, request: Row) -> Prepared:
 
 
 async def _progress(context: AdminContext, name: str, *, changed: bool) -> Row:
-    days = context.archive_days
-    return {
-        "changed": changed,
-        "waiting_for": await _waiting_for(context, name),
-        "archive_clear_ms": context.wall_ms() + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0,
-        "archive_keeps": days == 0,
-    }
+    await await_archived(context, SYSTEM_SHARD, f"space {name} is deleted")
+    expiry = await archive_expiry(context, context.wall_ms())
+    return {"changed": changed, "waiting_for": await _waiting_for(context, name), **expiry}
 
 
 async def _waiting_for(context: AdminContext, space: str) -> str:

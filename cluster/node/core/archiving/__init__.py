@@ -8,6 +8,8 @@ metadata.py       tracks whether the cluster metadata that a restore needs is ar
 uploads.py        the upload queue, with retries
 logs.py           ships committed log entries
 erasures.py       creates the erasure markers for shipped entries
+confirmations.py  remembers which erasures were confirmed to an operator
+deletions.py      the results of the last probe and retention run
 bases.py          writes base backups, one shard at a time
 files.py          ships large files
 history.py        archives old commands before they are deleted from disk

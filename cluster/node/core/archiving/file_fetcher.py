@@ -25,7 +25,7 @@ from cluster.shard.files.state import Files
 from cluster.shard.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
 
 PATIENCE_MS: Final = 180_000.0
-"""The timeout for one object. A store client responds or fails sooner, unless a disk hangs."""
+"""How long to wait for a piece before requesting it again. Whichever request finishes first provides it."""
 RETRY_MS: Final = 10_000.0
 """The delay after a failed request."""
 RECHECK_MS: Final = 600_000.0
@@ -111,7 +111,8 @@ class ArchivedFileFetcher:
             self._store(fetch, now_ms, expired)
         else:
             self._downloads.drop(piece_prefix(fetch.hash, fetch.piece), fetch.places[0])
-            self._back_off(fetch, now_ms)
+            self._files.archive_failed()
+            self._ask(fetch, now_ms)
 
     def _begin(self, now_ms: float) -> None:
         hash = next(iter(self._files.read or self._files.away))
@@ -179,7 +180,7 @@ class ArchivedFileFetcher:
             self._record_missing(fetch, now_ms)
 
     def _back_off(self, fetch: _Fetch, now_ms: float) -> None:
-        """Back off after an error or a timeout, and turn to the peers meanwhile."""
+        """Back off after an error, and turn to the peers meanwhile."""
         self._end(fetch)
         self._again_ms = now_ms + RETRY_MS
         self._files.archive_failed()

@@ -40,7 +40,7 @@ from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.files import PART_BYTES, StoredFile, part_count
 
 PIECE_PARTS: Final = 128
-"""The number of chunks in one piece: 32 MiB, which even a slow store accepts within the request timeout."""
+"""The number of chunks in one piece: 32 MiB, which bounds the memory of a transfer and the cost of repeating it."""
 NAMES_AT_ONCE: Final = 256
 LATE_MS: Final = DAY_MS / 2
 

@@ -3,7 +3,8 @@
 Only a leader does this, as soon as an operation needs such a document (`cluster.shard.proposals.cold_storage`). Documents in
 the same pack share one request.
 
-Invariant: every operation that waits for a document is either served, or rejected after PATIENCE_MS.
+Invariant: every operation that waits for a document is either served, or rejected after PATIENCE_MS. The download continues,
+so that a retry finds the document even over a slow link.
 """
 
 from __future__ import annotations
@@ -54,6 +55,8 @@ class PackFetcher:
         self._downloads = downloads
         self._packs: dict[str, _Pack] = {}
         """The downloads in flight, the oldest first."""
+        self._overdue: dict[str, _Pack] = {}
+        """Likewise, those whose operations have been rejected."""
 
     @property
     def deadline_ms(self) -> float:
@@ -98,6 +101,9 @@ class PackFetcher:
                 self._fail(replica, [name], error)
                 return
             asked = self._packs[pack] = _Pack(now_ms + PATIENCE_MS, {})
+            if (overdue := self._overdue.pop(pack, None)) is not None:
+                asked.wanted = overdue.wanted
+                self._downloads.drop(pack)  # the first request may hang
             download = Download(pack, lambda body: decode_pack(pack, body, self._cluster))
             self._downloads.add(download, partial(self._on_download, pack))
         asked.wanted[(replica.id, name)] = None
@@ -107,11 +113,17 @@ class PackFetcher:
         for pack, asked in list(self._packs.items()):
             if asked.until_ms > now_ms:
                 return
-            self._downloads.drop(pack)
+            self._overdue[pack] = asked
+            if len(self._overdue) > PACKS_MAX:
+                oldest = next(iter(self._overdue))
+                del self._overdue[oldest]
+                self._downloads.drop(oldest)
             why = f"the archive did not respond within {PATIENCE_MS / 1000:.0f} s"
             self._refuse(pack, Unavailable(why, retry_after_ms=1_000))
 
     def _on_download(self, pack: str, content: Pack | Exception, now_ms: float) -> None:
+        if pack in self._overdue:
+            self._packs[pack] = self._overdue.pop(pack)
         if isinstance(content, ArchiveDamaged) and pack in self._packs:
             for shard in sorted({shard for shard, _ in self._packs[pack].wanted} & self._context.replicas.keys()):
                 self._lost(self._context.replicas[shard], pack, now_ms)

@@ -25,8 +25,6 @@ class Uploads:
     outgoing: the uploads that the I/O layer has not collected yet.
     trouble: the error of the last upload; empty if it succeeded.
     ended: the reason why archiving has stopped; empty while archiving continues.
-    keeps_versions: whether the store was found to keep deleted objects as old versions.
-    replaces: whether the store was found to ignore conditional writes and overwrite objects.
     on_other_registration: called if the store has different bytes under this node's name in `nodes/`.
     """
 
@@ -34,7 +32,6 @@ class Uploads:
         self.outgoing: list[Upload] = []
         self.trouble = ""
         self.ended = ""
-        self.keeps_versions = self.replaces = False
         self.on_other_registration: Callable[[], None] = lambda: self.end(EARLIER_CLUSTER)
         self._waiting: dict[str, _QueuedUpload] = {}
         self._again: list[str] = []
@@ -99,6 +96,11 @@ class Uploads:
         if self.deadline_ms == math.inf:
             self.deadline_ms = now_ms + min(RETRY_MS_MAX, RETRY_MS * 2**self._failures)
             self._failures = min(self._failures + 1, 16)
+
+    def retry_soon(self, now_ms: float) -> None:
+        """Shorten the current backoff, if any, to the first one."""
+        if self._again:
+            self.deadline_ms = min(self.deadline_ms, now_ms + RETRY_MS)
 
     def on_corrupt(self, name: str, now_ms: float) -> None:
         """Schedule a retry of an upload whose name belongs to a corrupt object, which the operator must delete."""

@@ -102,21 +102,36 @@ def test_a_file_without_an_intact_copy_is_sought_again_after_ten_minutes(content
 
 
 @pytest.mark.parametrize("is_read", [False, True])
-@pytest.mark.parametrize(("fault", "noticed_ms"), [("fail_reads", 0), ("hang", 180_000)])
-def test_after_an_error_or_a_timeout_the_peers_are_asked_and_the_download_is_retried(fault, noticed_ms, is_read):
+def test_after_an_error_the_peers_are_asked_and_the_download_is_retried(is_read):
     node, _ = start()
     hash = miss(node, b"photo", CLUSTER)
     node.files.read = {hash: None} if is_read else {}
-    getattr(node, fault)(FILES)
-    node.run(noticed_ms + 9_999)
+    node.fail_reads(FILES)
+    node.run(9_999)
     assert hash in node.files.lacking
     assert len(node.asked) == 1
     assert count_rows(node) == 0
 
-    getattr(node, fault)()
-    node.in_flight.clear()
+    node.fail_reads()
     node.run(1)
     assert node.files.has(hash)
+
+
+@pytest.mark.parametrize("finishing", [0, 1])
+def test_a_late_piece_is_requested_again_and_either_request_provides_it(finishing):
+    node, _ = start()
+    hash = miss(node, b"photo", CLUSTER)
+    node.hang(FILES)
+    node.run(179_999)
+    assert (hash in node.files.lacking, len(node.asked)) == (False, 1)
+    node.run(1)
+    assert (hash in node.files.lacking, len(node.asked)) == (True, 2)
+
+    node.hang()
+    del node.in_flight[1 - finishing]
+    node.run(1)
+    assert node.files.has(hash)
+    assert len(node.asked) == 2
 
 
 def test_only_a_file_that_a_client_waits_for_bypasses_the_queue_and_the_rate_limit():

@@ -151,6 +151,17 @@ def test_each_download_times_out_after_five_seconds_and_does_not_block_the_next(
     assert node.asked.count(pack) == 2
 
 
+def test_a_pack_that_arrives_after_the_timeout_still_loads_its_document():
+    node, replica, _, pack = start()
+    node.hang(PACKS)
+    want(node, replica, "a", pack)
+    node.run(60_000)
+    assert list_pauses(replica) == {"a": 1_000}
+    node.hang()
+    node.run(1)
+    assert replica.cold.commands
+
+
 def test_at_most_64_packs_are_downloaded_at_once():
     node, replica, _, _ = start()
     for number in range(65):
