@@ -10,7 +10,7 @@ import logging
 import os
 import ssl
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -57,6 +57,7 @@ class NodeSecurity:
     decide: commits a change to the access configuration.
     certificate: the externally issued certificate for clients, if one is configured.
     removed: returns the names of removed authorities.
+    predecessors: returns the IDs of the clusters from which this one was restored.
     make_durable: persists this node's cluster metadata.
     key: the fingerprint of this node's key.
     proof, shown, seal: the peer authenticator, the credentials that the node presents when it registers, and the gossip cipher.
@@ -76,6 +77,7 @@ class NodeSecurity:
         *,
         removed: Callable[[], Iterable[str]],
         selections: Callable[[], Iterable[ClaimSelection]],
+        predecessors: Callable[[], Collection[str]],
         make_durable: Callable[[], None],
     ) -> None:
         secrets = credentials.secrets
@@ -107,7 +109,7 @@ class NodeSecurity:
         self.seal = GossipCipher(secrets.gossip_key, cluster, clock_us=lambda: time.time_ns() // 1000, entropy=os.urandom)
         self.issuer_keys = IssuerKeys(decide)
         self._signer = TokenSigner(secrets.token_key, cluster)
-        self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys))
+        self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys), predecessors)
         self.identity = TokenIdentity(self._verifier, access, signer=self._signer, removed=removed, selections=selections)
         self.host = config.secure_client_host
         self.names = gateway_names(config)

@@ -641,7 +641,8 @@ class AdminServiceServicer:
     def ReleaseAlarms(self, request, context):
         """Resumes alarms and the dispatch of asks in a cluster that was restored from an archive. After a restore, alarms and asks
         are suspended until this method is called. Overdue alarms then fire at the rate in the request. To change the rate, call
-        the method again. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the cluster was not restored.
+        the method again. The cluster admits users once those alarms have fired (`GetStatusResponse.shards_closed`). Returns
+        INVALID_ARGUMENT (reason INVALID_REQUEST) if the cluster was not restored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

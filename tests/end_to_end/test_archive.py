@@ -11,6 +11,7 @@ import pytest
 
 from chaos.live.load import LEDGER
 from chaos.live.processes import LiveCluster, until
+from cluster.foundation.access import NODE_OPERATOR
 from cluster.node.archive.encryption import ArchiveKeys, KeyMissing
 from cluster.node.archive.object_store import ObjectStore
 from cluster.shard.archive.logs import decode_log
@@ -87,7 +88,7 @@ async def test_commands_are_archived_without_blocking_and_can_be_restored(tmp_pa
         )
         assert (await asyncio.to_thread(called, *restored, cwd=tmp_path)).json["missing"] == []
         live.local.start(first)
-        async with live.client(first) as client:
+        async with live.client(first, principal=NODE_OPERATOR) as client:
             assert "4711" in str(await client.read("ledger", "a"))
             assert (await client.document("album", "wall").blob(film)).data == FILM, "it comes when somebody reads it"
         store = ObjectStore(str(folder), cluster, keys=ArchiveKeys.load(str(key_file)))

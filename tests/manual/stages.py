@@ -242,9 +242,11 @@ def node_1(name: str) -> Stage:
     return link
 
 
-def empty(name: str) -> Stage:
-    """There is no such directory yet."""
-    return lambda reader: Path(reader.here(name)).unlink(missing_ok=True)
+def lost_but_for_the_secrets(reader: Reader) -> None:
+    """The data directory of node 1 does not exist, but the reader has kept its secrets."""
+    assert reader.local is not None
+    shutil.copy(reader.local.data_path(reader.local.nodes[0]) / "secrets" / "cluster.json", reader.folder)
+    Path(reader.here("/var/lib/moot/n1")).unlink(missing_ok=True)
 
 
 def in_the_archive(reader: Reader) -> None:
@@ -354,7 +356,7 @@ BEFORE: Final[dict[str, Stage]] = {
     "moot --node-data /var/lib/moot/n1": node_1("/var/lib/moot/n1"),
     "moot doc create tally/ours": elsewhere,
     "moot doc send tally/ours": elsewhere,
-    "moot backup restore s3://backups/moot /var/lib/moot/n1": empty("/var/lib/moot/n1"),
+    "moot backup restore s3://backups/moot /var/lib/moot/n1": lost_but_for_the_secrets,
     "moot backup restore s3://backups/moot /var/lib/moot/before": in_the_archive,
     "moot space restore ledger --at": in_the_archive,
     "moot space restore ledger --from": restored,

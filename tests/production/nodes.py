@@ -8,6 +8,7 @@ from tests.production.machines import BALANCER, MEMBERS, PATIENCE_S, Machine
 from tests.production.manual import BACKUP, DEPLOYING, OPERATIONS, RESTORE, block, command
 
 READY = "this node is ready"
+CLOSED = "does not admit users yet"
 TEST_SETTINGS = """
 disk_free_bytes_min = 0
 placement_warm_up_ms = 2000
@@ -93,6 +94,7 @@ class Nodes:
         self.console.run(command(BACKUP, "moot backup verify"))
 
     def lose_all_disks(self) -> None:
+        shutil.copy(self.console.folder / self.console.name / "secrets" / "cluster.json", self.first.folder)
         for member in self.members:
             member.crash()
         for member in self.members:
@@ -106,23 +108,25 @@ class Nodes:
             self.first.run(f"{line} {WITH_KEY}")
 
     def start_restored(self) -> None:
-        self._start_members()
-        self.router.stop()
-        self._start_router()
+        self._start_members(CLOSED)
+        self.router.restart()
+        self.router.await_log(CLOSED)
         self.operate(command(RESTORE, "moot backup release"))
+        for machine in (*self.members, self.router):
+            machine.await_log(READY)
 
-    def _start_members(self) -> None:
+    def _start_members(self, logged: str = READY) -> None:
         self.first.start(self._first_start)
-        self.first.await_log(READY)
+        self.first.await_log(logged)
         for member in self.members[1:]:
-            self._invite(member, member.name)
+            self._invite(member, member.name, logged)
         self.await_health()
 
-    def _invite(self, machine: Machine, name: str) -> None:
+    def _invite(self, machine: Machine, name: str, logged: str = READY) -> None:
         printed = self.operate(command(DEPLOYING, "moot --node-data n1 node invite"))
         blanks = {"NAME": name, "DIR": name, "ADDRESS": machine.address}
         machine.start(" ".join(blanks.get(word, word) for word in printed.split()))
-        machine.await_log(READY)
+        machine.await_log(logged)
 
     def _start_router(self) -> None:
         self.first.run(command(RESTORE, "moot secrets router"))

@@ -91,7 +91,6 @@ def test_every_client_works_after_every_step(site: Site, clients: Clients) -> No
     site.nodes.restore_directory()
     clients.allow_for_restore(archived)
     site.nodes.start_restored()
-    site.renew_tokens()
     findings.collect("the restore", clients.checks())
 
     assert not findings.failures, "\n\n".join(findings.failures.values())

@@ -177,8 +177,6 @@ async def test_an_archive_serves(stored, tmp_path):
         said = await must(live, "backup", "release")
         assert ("the upgrade is finished" in said) == payouts.is_restampable
         if not payouts.is_restampable:
-            assert "moot node finish-upgrade --only-nodes" in said
-            await must(live, "node", "finish-upgrade", "--only-nodes")
             for space, source in payouts.sources.items():
                 await follow_remedy(live, said, space, source, tmp_path)
             assert "afterward, run: moot node finish-upgrade" in said

@@ -173,7 +173,7 @@ async def everything(scene: DrillContext) -> float:
     await scene.terminal.repair("moot backup release")
 
     async def is_released() -> bool:
-        return not (await live.ask(node, "GetStatus")).alarms_held
+        return not (await live.ask(node, "GetStatus")).shards_closed
 
     await until(is_released, "alarms are released", scene.patience_s)
     return safe_s

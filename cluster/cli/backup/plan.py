@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.cli.output import err, out, say, table, wants_json
 from cluster.foundation.humanize import counted, moment
+from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD
 from cluster.shard.archive.names import LOGS
 
 if TYPE_CHECKING:
     from cluster.node.restore.catalog.catalog import Archive
     from cluster.node.restore.restore import Plan
+    from cluster.node.restore.successors import Relatives
 
 SETTINGS_LOST = "recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data"
 """The warning for a recovery or restore that loses the end of the system shard's log."""
@@ -72,6 +74,43 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
         "hidden": [{"shard": shard, "object": name} for shard, name in sorted(plan.hidden.items())],
         "lost": sorted(map(str, plan.lost)),
     }
+
+
+def removal_fields(plan: Plan, relatives: Relatives) -> dict[str, Any]:
+    """Return the --json fields that describe what a restore keeps removed.
+
+    kept_removed, spaces_undeleted, spaces_ownerless: see `Removals`.
+    successors: by cluster ID, the number of documents that it has erased.
+    copies, clusters_unreadable: see `Relatives`.
+    """
+    return {
+        "kept_removed": plan.removals.descriptions,
+        "spaces_undeleted": sorted(plan.removals.undeleted),
+        "spaces_ownerless": plan.removals.ownerless,
+        "successors": {cluster: len(plan.erased_by_successors[cluster]) for cluster in relatives.successors},
+        "copies": relatives.copies,
+        "clusters_unreadable": relatives.unreadable,
+    }
+
+
+def say_removals(row: dict[str, Any], show: Callable[[str, str], None] = say) -> None:
+    """Print `removal_fields`."""
+    for cluster, erased in row["successors"].items():
+        show(f"cluster {cluster} has continued this one: its removals and {counted(erased, 'erasure')} apply too", "")
+    for cluster in row["copies"]:
+        show(f"cluster {cluster} is a copy that ran beside this one: its removals and erasures do not apply", "yellow")
+    for cluster, cause in row["clusters_unreadable"].items():
+        show(f"if cluster {cluster} has continued this one, its removals and erasures are lost: {cause}", "yellow")
+
+    if row["kept_removed"]:
+        show("this access was removed later, and stays removed until you grant it again:", "")
+    for each in row["kept_removed"]:
+        show(f"  {each}", "")
+    for space in row["spaces_undeleted"]:
+        show(f"space {space} was deleted later, and returns with its documents", "yellow")
+    for space in row["spaces_ownerless"]:
+        grant = moot("access grant", "PRINCIPAL", f"owner:{space}")
+        show(f"space {space} has no owner, so other spaces can read only what it shares by name: {grant}", "yellow")
 
 
 def say_shards(rows: list[dict[str, Any]]) -> None:

@@ -35,6 +35,7 @@ from cluster.errors import (
     TooLarge,
     UnknownSpace,
 )
+from cluster.foundation.access import NODE_OPERATOR
 from cluster.foundation.command_errors import Exit, Refused
 from cluster.foundation.consent import consenting
 from cluster.foundation.humanize import counted
@@ -115,7 +116,7 @@ async def _fork_space(
 ) -> tuple[int, dict[str, Result]]:
     """Return the number of documents and of refused retired keys, and the result for each one that the target space lacked."""
     results: dict[str, Result] = {}
-    async with open_client(access) as past, cluster.client() as present:
+    async with open_client(access, NODE_OPERATOR) as past, cluster.client() as present:
         codes = await _create_target_space(past, present, name, to)
         taken: list[Problem] = []
         await copy_retired_keys(past.admin, name, present.admin, to, Report(taken.append))

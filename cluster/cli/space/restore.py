@@ -21,6 +21,7 @@ from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.fork import PAGE
 from cluster.client import Client
 from cluster.errors import ClusterError, OutcomeUnknown, RetryableError, UnknownDocument
+from cluster.foundation.access import NODE_OPERATOR
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.ids import DocumentId, Position
 from cluster.replay.file import position_of
@@ -38,7 +39,7 @@ def restore(
     cluster: Cluster,
     name: SpaceName,
     at: Annotated[
-        str, typer.Option("--at", help="Point in time, such as '2026-12-24 18:30'. Default time zone: UTC.", metavar="TIME")
+        str, typer.Option("--at", help="Point in time with its zone, such as '2026-12-24 18:30+01:00'.", metavar="TIME")
     ] = "",
     restored: Annotated[
         Path | None,
@@ -73,7 +74,7 @@ def restore(
     Exit codes: 0 success. 1 some documents failed (the causes are printed). 2 invalid usage. 3 no node is reachable. 4 the
     request was rejected. 5 outcome unknown: run it again.
 
-    Example: moot space restore ledger --at '2026-12-21 18:30' --reason "version 2 was wrong" --log restore.jsonl
+    Example: moot space restore ledger --at '2026-12-21 18:30Z' --reason "version 2 was wrong" --log restore.jsonl
     """
     checked_space(name)
     check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
@@ -90,7 +91,7 @@ def restore(
 
     async def put_back(client: Client) -> None:
         async with AsyncExitStack() as stack:
-            past = None if access is None else await stack.enter_async_context(open_client(access))
+            past = None if access is None else await stack.enter_async_context(open_client(access, NODE_OPERATOR))
             documents = set(named)
             if not named:
                 for each in filter(None, (client, past)):

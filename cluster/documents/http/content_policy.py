@@ -8,6 +8,7 @@ worker or compile WebAssembly.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 DEFAULT_POLICY: Final = (
@@ -63,6 +64,16 @@ def extended_policy(extension: str) -> str:
         if sources:
             directives.setdefault(name, ["'self'"]).extend(sources)
     return _text(directives)
+
+
+def sources_of(extension: str | None) -> list[tuple[str, str]]:
+    """Return each source of an extension with its directive."""
+    return [(name, source) for name, sources in _directives(extension or "").items() for source in sources]
+
+
+def extension_of(sources: Iterable[tuple[str, str]]) -> str:
+    """The inverse of `sources_of`."""
+    return _text(_directives(";".join(map(" ".join, sources))))
 
 
 def _directives(text: str) -> dict[str, list[str]]:

@@ -2,7 +2,7 @@
 
 A token is a JWT (RFC 7519), signed with the Ed25519 key that all nodes of the cluster share:
 
-    iss, aud     the cluster; tokens of other clusters are rejected
+    iss, aud     the cluster; tokens of other clusters are rejected, unless this one was restored from them with their key
     sub          the agent: `alice` in `alice@staff`
     authority    `staff`
     iat, exp     the validity period, in Unix seconds
@@ -22,7 +22,7 @@ Invariants:
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from hashlib import sha256
 from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn
 
@@ -196,12 +196,20 @@ class TokenVerifier:
 
     keys: the cluster's public keys.
     issued: the verifier for tokens from external issuers, or None if the cluster accepts none.
+    predecessors: returns the IDs of the clusters from which this one was restored.
     """
 
-    def __init__(self, keys: Iterable[Ed25519PublicKey], cluster_id: str, issued: IssuerTokenVerifier | None = None) -> None:
+    def __init__(
+        self,
+        keys: Iterable[Ed25519PublicKey],
+        cluster_id: str,
+        issued: IssuerTokenVerifier | None = None,
+        predecessors: Callable[[], Collection[str]] = tuple,
+    ) -> None:
         self.replace_keys((key, math.inf) for key in keys)
         self._cluster_id = cluster_id
         self._issued = issued
+        self._predecessors = predecessors
         self._signatures = SignatureVerifier()
 
     def replace_keys(self, keys: Iterable[tuple[Ed25519PublicKey, float]]) -> None:
@@ -279,8 +287,10 @@ class TokenVerifier:
         return self._signatures.read(token) or _refuse_strange()
 
     def _check_claims(self, claims: _Claims, now_s: float) -> None:
-        audience = self._cluster_id if claims.act is None else self._cluster_id + _DELEGATED
-        if claims.iss != _issuer(self._cluster_id) or claims.aud != audience:
+        cluster = claims.iss.removeprefix(_SCHEME)
+        is_known = cluster == self._cluster_id or cluster in self._predecessors()
+        audience = cluster if claims.act is None else cluster + _DELEGATED
+        if not is_known or claims.iss != _issuer(cluster) or claims.aud != audience:
             refuse("other_cluster", f"this token is for another cluster (this one is {self._cluster_id}); {_RENEW}")
         check_times(claims.iat, claims.exp, now_s, _RENEW)
 

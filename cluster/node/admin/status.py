@@ -137,11 +137,19 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "documents_right_in_ms": right_in_ms,
         "archive": _archive_progress(core, context.settings if is_operator else NO_ENTRIES),
         "alarms_held": core.metadata.current.held_alarms.unreleased,
+        "shards_closed": _count_closed(core),
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
         "failing_spaces": await failing_spaces(context.core, sees_names=is_operator) if is_observer else [],
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
+
+
+def _count_closed(core: NodeCore) -> int:
+    metadata = core.metadata.current
+    if not metadata.closed:
+        return 0
+    return sum(metadata.is_closed((each.start, each.end)) for each in core.routing.map.shards)
 
 
 def _round_trips_us(core: NodeCore) -> dict[NodeId, int]:

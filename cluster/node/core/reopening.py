@@ -33,14 +33,12 @@ def admits(metadata: ClusterMetadata, operation: Operation) -> bool:
     """Return whether a gateway may pass on a client's operation.
 
     Workers resume with the release, or the asks of overdue alarms could time out. Leaders withhold the asks that depend on a
-    gate. A plain cluster has no roles, so it serves only what its admin commands need.
+    gate. A plain cluster has no roles, so only the authority `node` counts as an operator.
     """
     if not metadata.closed or operation.kind in _OF_OPEN_WATCHES:
         return True
     if operation.kind in _OF_WORKERS and not metadata.held_alarms.unreleased:
         return True
-    if not metadata.access.secure:
-        return operation.kind == Kind.LIST
     return metadata.access.allows(Principal.parse(operation.principal), Role.OWNER, operation.space)
 
 

@@ -24,6 +24,7 @@ from cluster.node.system_document import Ask
 from cluster.node.transport.authentication import PeerAuthenticator
 from cluster.router.auth.audit import refused_peer
 from cluster.router.auth.token_identity import TokenIdentity
+from cluster.shard.map.recoveries import predecessors
 
 _log = logging.getLogger(__name__)
 
@@ -68,7 +69,9 @@ class RouterSecurity:
         self._number = -1
         self.proof = PeerAuthenticator(keys.peers, cluster, key_of, lambda: access().distrusted, refused=refused_peer)
         self.issuer_keys = DelegatedKeys(core, ask)
-        self._verifier = TokenVerifier([], cluster, IssuerTokenVerifier(self.issuer_keys))
+        self._verifier = TokenVerifier(
+            [], cluster, IssuerTokenVerifier(self.issuer_keys), lambda: predecessors(metadata.current.recoveries)
+        )
         self.identity = TokenIdentity(
             self._verifier,
             access,

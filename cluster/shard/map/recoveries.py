@@ -17,6 +17,8 @@ RECOVERIES_KEPT_MAX = 100
 """The maximum number of recoveries kept. The oldest are dropped first, except for the last one of the system shard."""
 RESTORED_BY = "moot backup restore"
 """The author of the record with which a restored cluster begins."""
+RESTORED_FROM = "restored from the archive of cluster "
+"""The reason in that record, up to the cluster ID."""
 
 
 class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):
@@ -54,6 +56,16 @@ class Recovery(Struct, frozen=True, array_like=True):
 def recovered_replica(highest: ReplicaId) -> ReplicaId:
     """Return the replica ID that a shard's last recovery assigned, or 0, given the highest ID that the shard has used."""
     return ReplicaId(highest // IDS_SKIPPED * IDS_SKIPPED)
+
+
+def restored_from(record: Recovery) -> str:
+    """Return the ID of the cluster whose archive a recorded restore read, or "" for the record of a recovery."""
+    return record.reason.removeprefix(RESTORED_FROM) if record.by == RESTORED_BY else ""
+
+
+def predecessors(recoveries: Iterable[Recovery]) -> list[str]:
+    """Return the IDs of the clusters from which this one descends through restores."""
+    return list(filter(None, map(restored_from, recoveries)))
 
 
 def restored_ends(recoveries: Iterable[Recovery]) -> dict[ShardId, LogIndex]:

@@ -131,8 +131,11 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
     if data["alarms_held"]:
-        text = "alarms and asks have been held since the restore"
+        text = "users, alarms and asks have been waiting since the restore"
         yield finding("warning", "alarms", text, "verify the restored data, then: moot backup release")
+    elif closed := data.get("shards_closed"):
+        text = f"users are waiting for the overdue alarms of {counted(closed, 'shard')}"
+        yield finding("warning", "alarms", text, "wait, or raise the rate: moot backup release --per-second 1000")
 
 
 # -- security --------------------------------------------------------------------------------------------------------

@@ -275,7 +275,7 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
     ("at", "told"),
     [
         ("yesterday", "not a valid time"),
-        ("2999-01-01", "in the future"),
+        ("2999-01-01 00:00Z", "in the future"),
         ("2001-01-01 10:00+02:00", "reaches back to 2023-11-14 22:14 UTC"),
     ],
 )
@@ -411,7 +411,15 @@ def test_with_a_key_file_unencrypted_objects_are_restored_only_if_it_accepts_the
 
 async def test_alarms_are_released_at_a_rate(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["ReleaseAlarms"] = [{}, InvalidRequest("nothing is held")]
+    node.answers["GetStatus"] = [{"node_id": "n1", "shards_closed": count} for count in (2, 2, 1, 0)]
     released = await typed(node, tmp_path, "backup", "release", "--per-second", "20")
-    assert (released.code, "20 per second" in released.out) == (0, True)
+    assert (released.code, "20 per second" in released.out, "admits users" in released.out) == (0, True, True)
     assert node.asked("ReleaseAlarms") == [{"per_second": 20}]
     assert (await typed(node, tmp_path, "backup", "release")).code == 4
+
+
+async def test_a_release_says_if_users_are_still_waiting(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["ReleaseAlarms"] = [{}]
+    node.answers["GetStatus"] = [{"node_id": "n1", "shards_closed": 2}]
+    released = await typed(node, tmp_path, "backup", "release", "--wait", "0", "--json")
+    assert (released.code, released.json["shards_closed"]) == (0, 2)

@@ -17,7 +17,7 @@ def test_a_restore_covers_the_named_keys_or_else_the_listed_ones(monkeypatch, tm
     cluster = StubCluster(monkeypatch, tmp_path)
     cluster.keys = ["ann", "ben"]
     monkeypatch.setattr(restore, "_from_history", returning(Result("unchanged", alarms_left=1)))
-    done = cluster.moot(f"space restore timer --at 2026-01-01T12:00 --reason mistake {option}")
+    done = cluster.moot(f"space restore timer --at 2026-01-01T12:00Z --reason mistake {option}")
     assert rows_in(done.out) == [f"timer/{key}: unchanged", "timer: 1 unchanged", LEFT_BEHIND]
 
 

@@ -461,6 +461,8 @@ def test_alarms_that_a_restore_holds_are_a_finding_with_the_command_that_release
     (found,) = findings({**cluster_of(), "alarms_held": True}, 0)
     assert (found["severity"], found["about"]) == ("warning", "alarms")
     assert found["next"].endswith("moot backup release")
+    (found,) = findings({**cluster_of(), "shards_closed": 2}, 0)
+    assert found["text"] == "users are waiting for the overdue alarms of 2 shards"
 
 
 def test_new_secrets_that_no_node_has_are_a_finding_with_two_remedies() -> None:

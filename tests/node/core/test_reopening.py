@@ -32,8 +32,7 @@ RELEASED = HeldAlarms(5, 100)
         (SECURE, EVERYTHING_HELD, set(Kind) - {Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT}, STAFF),
         (SECURE, RELEASED, {Kind.READ, Kind.SEND, Kind.WATCH, Kind.QUERY, Kind.LIST}, STAFF),
         (SECURE, RELEASED, {Kind.WORK, Kind.ANSWER}, EVERYONE),
-        (Access(), EVERYTHING_HELD, {Kind.READ, Kind.SEND, Kind.WATCH, Kind.QUERY, Kind.ANSWER}, set()),
-        (Access(), EVERYTHING_HELD, {Kind.LIST}, EVERYONE),
+        (Access(), EVERYTHING_HELD, {Kind.READ, Kind.SEND, Kind.WATCH, Kind.LIST, Kind.ANSWER}, {"n1@node"}),
     ],
 )
 def test_a_closed_cluster_serves_only_operators_and_owners(access, held, kinds, admitted):

@@ -26,9 +26,9 @@ from tests.node.restore.restored import restored
 pytestmark = pytest.mark.slow
 
 
-def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:
+def _from_earlier(*arguments: Any, **options: Any) -> ClusterMetadata:
     now, shard_map, sources, node, _, now_ms = arguments
-    return restored_metadata(now, shard_map, sources, node, "earlier", now_ms, has_files=has_files)
+    return restored_metadata(now, shard_map, sources, node, "earlier", now_ms, **options)
 
 
 def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest.MonkeyPatch) -> None:

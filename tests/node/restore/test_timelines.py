@@ -324,7 +324,9 @@ def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed(
     seen = world.client(NODE).insist(Kind.SEND, "a", "add", {"amount": 77})
     after = restored(store)
     assert 1 << 32 < seen.epoch < after.client().insist(Kind.SEND, "a", "add", {"amount": 5}).epoch < 1 << 53
-    assert after.nodes[NODE].core.metadata.current.protocol == PROTOCOL_VERSION_MIN, "a restore finishes no upgrade"
+    metadata = after.nodes[NODE].core.metadata.current
+    assert metadata.protocol > PROTOCOL_VERSION_MIN, "older nodes would admit users before the release"
+    assert not metadata.format_min, "a restore suspends no code"
 
 
 def test_only_objects_with_timeline_numbers_have_format_2() -> None:

@@ -6,14 +6,14 @@ access control and isolated commands are preserved. All old nodes are replaced b
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
-from cluster.foundation.access import CurrentSecrets
+from cluster.foundation.access import NO_ACCESS, Access, AccessChange
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.node.restore.catalog.catalog import Archive, Catalog, sound
 from cluster.node.restore.catalog.forks import forks_by_shard
@@ -27,7 +27,7 @@ from cluster.shard.files.state import Files
 from cluster.shard.map.hashing import EVERYTHING, Interval
 from cluster.shard.map.map import MapState
 from cluster.shard.map.nodes import PlacementSettings, RegisteredNode
-from cluster.shard.map.recoveries import RESTORED_BY, Recovery
+from cluster.shard.map.recoveries import RESTORED_BY, RESTORED_FROM
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, IsolatedCommand
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -44,6 +44,7 @@ from cluster.shard.storage.bundles import BundleStore, bundle_hash
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
+from cluster.shard.system.access import append_change
 from cluster.shard.system.held_alarms import REOPENING_PROTOCOL_VERSION
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
@@ -51,8 +52,6 @@ from cluster.shard.system.recoveries import Recover, Row, decide
 REPLICA = ReplicaId(1)
 """The only replica of each shard. Replica ids can restart, because no old node can communicate with the restored cluster."""
 MEMORY_BYTES = 1 << 30
-_RESTORED_FROM = "restored from the archive of cluster "
-"""The author of a restore's record, and its reason up to the cluster ID. Later restores recognize the record by them."""
 
 
 class _NoopMarker:
@@ -118,8 +117,13 @@ class SystemDocument:
         return b"" if isinstance(stored, ArchiveDamaged) else stored
 
 
-def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
-    """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map."""
+def replay_metadata(
+    archive: Archive, source: RestoreSource, seen: Callable[[LogIndex, ClusterMetadata], None] = lambda *_: None
+) -> SystemDocument:
+    """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map.
+
+    seen: called with the metadata in the base, and after each entry.
+    """
     engine = MemoryEngine()
     loader = BundleLoader()
     turn = ReadyBuilder()
@@ -144,6 +148,7 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
 
     system = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
     system.note(archive, None)
+    seen(source.point, system.metadata)
     for segment in source.entries:
         for run in archive.entries(segment):
             for offset, payload in enumerate(run.payloads):
@@ -152,6 +157,7 @@ def replay_metadata(archive: Archive, source: RestoreSource) -> SystemDocument:
                     before = system.metadata.shard_map
                     applier.apply(index, payload, None, turn, 0.0)
                     system.note(archive, before)
+                    seen(index, system.metadata)
                 else:
                     cache.pass_recoveries(source.lineage.until(index))
             engine.write(turn.take().batch)
@@ -171,10 +177,14 @@ def restored_metadata(
     now_ms: int,
     *,
     has_files: bool,
+    own: Access = NO_ACCESS,
+    removed: Sequence[str] = (),
 ) -> ClusterMetadata:
     """Return the initial metadata of the restored cluster, as after a recovery in which only `node` survived.
 
     has_files: whether the cluster must look for large files in the archive.
+    own: the node's key and the secrets that it has.
+    removed: what stays removed, for the audit log.
 
     Old nodes are not even recorded as removed, so their names can be reused. They cannot join, because the cluster id differs.
     """
@@ -182,8 +192,12 @@ def restored_metadata(
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
     origins = (*now.origins, cluster) if has_files else now.origins
 
+    access = replace(now.access, nodes=own.nodes, invitations=(), secrets=own.secrets)
+    for each in removed:
+        access = append_change(access, AccessChange(now_ms, RESTORED_BY, f"kept removed: {each}"))
+
     after = decide(
-        Recover(RESTORED_BY, _RESTORED_FROM + cluster, (), rows),
+        Recover(RESTORED_BY, RESTORED_FROM + cluster, (), rows),
         replace(now, nodes=(), shard_map=shard_map),
         now_ms,
     )
@@ -191,17 +205,12 @@ def restored_metadata(
         after,
         nodes=(node,),
         placement=PlacementSettings(replication_factor=now.placement.replication_factor),
-        access=replace(now.access, nodes=(), invitations=(), secrets=CurrentSecrets()),
+        access=access,
         held_alarms=EVERYTHING_HELD,
         closed=(EVERYTHING,),
         protocol=max(now.protocol, REOPENING_PROTOCOL_VERSION),
         origins=origins,
     )
-
-
-def restored_from(record: Recovery) -> str:
-    """Return the ID of the cluster whose archive a recorded restore read, or "" for the record of a recovery."""
-    return record.reason.removeprefix(_RESTORED_FROM) if record.by == RESTORED_BY else ""
 
 
 def restored_isolations(

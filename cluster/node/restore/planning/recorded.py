@@ -16,8 +16,7 @@ from cluster.ids import ShardId
 from cluster.node.restore.catalog.catalog import Catalog
 from cluster.node.restore.catalog.source import RestoreSource
 from cluster.node.restore.planning.layout import Layout
-from cluster.node.restore.planning.metadata import restored_from
-from cluster.shard.map.recoveries import Recovery
+from cluster.shard.map.recoveries import Recovery, restored_from
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 
 
