@@ -27,7 +27,7 @@ Raft and apply:
     scopes.py                the rows of a scoped index reach only its current agents
     webhooks.py              verified deliveries run once, and others never
     purges.py                purged documents leave no row, and their positions never repeat
-    failed_commands.py       a failed alarm is listed until it is resolved, and is repeated once
+    failed_commands.py       a failed alarm is listed until it is resolved or withdrawn, and is repeated once
     local_time.py            cron alarms fire once per scheduled time when the clocks change
     endings.py               no document expires early
     files.py                 durability and garbage collection of large files

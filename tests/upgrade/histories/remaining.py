@@ -110,7 +110,6 @@ NOT_REACHED = {
         "REPEATED_NAMES in Routes.check",
         "CHECKED_PARTS in _text_of",
         "ABSTENTIONS in as_logged",
-        "UNKNOWN_OUTCOMES in for_conclusion",
     ),
 }
 """The branches that may change a result, although no history takes their old side."""

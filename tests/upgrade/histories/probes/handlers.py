@@ -1,9 +1,11 @@
 """Probes of what handlers receive and cause: requests, alarms, asks, events, messages, links and the gate."""
 
+from base64 import b64encode
 from datetime import timedelta
 
 import pytest
 
+from cluster.foundation.session.operations import Kind
 from tests.upgrade.histories.probes.driver import ANN, NEWEST, RELEASE, attempt, evaluate, program, releases, start
 
 PINS = [NEWEST, None] if 5 <= RELEASE <= 8 else [NEWEST]
@@ -464,3 +466,29 @@ def probe_index_limits(pin):
     attempt(ann.grow)
     ann.arm()
     document.advance(timedelta(seconds=2))
+
+
+@releases(8, 8)
+def probe_unknown_outcome():
+    """An imported message is never delivered, so its outcome is unknown."""
+    source = """
+        class Payer(Document):
+            gate = anyone
+            refunds: int = field.public(0)
+
+            @on.message
+            def pay(self, ctx: Command) -> None:
+                ctx.send(Payer.pay, "b", then=self.paid)
+
+            @on.answer
+            def paid(self, ctx: Command, done: Maybe[None]) -> None:
+                self.refunds += not done.present
+        """
+    cls = program(source)
+    one = cls.simulate(by=ANN, key="a")
+    one.part(one.beside(cls, by=ANN, key="b"))
+    one.visitor(ANN).pay()
+    live = one.node.document(one.document)
+    order = {"index": live.index, "code": live.code_hash.hex(), "state": b64encode(live.instance.dump()).decode()}
+    one.node.operator(Kind.IMPORT, one.document._replace(key="c"), ANN, order)
+    one.advance(timedelta(seconds=5))
