@@ -23,6 +23,7 @@ from cluster.node.restore.catalog.timeline_order import abandoned_until_ms
 from cluster.node.restore.catalog.unreadable import UnreadableObject, hiding_objects, later_bases
 from cluster.node.restore.planning.consistency import restored_ms_at
 from cluster.node.restore.planning.erased import erased_key_hashes, logged_erasures, lost_erasures
+from cluster.node.restore.planning.later_metadata import metadata_after
 from cluster.node.restore.planning.sources import NEVER, ArchivedRanges
 from cluster.node.restore.planning.stale import StaleCopies, last_owned
 from cluster.raft.messages import Run
@@ -30,6 +31,7 @@ from cluster.shard.archive.bases import Records
 from cluster.shard.archive.erasure_markers import ErasureMarkerName, parse_erased_name
 from cluster.shard.archive.names import ERASED
 from cluster.shard.map.hashing import HASH_SPACE, Interval, key_hash
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery, StaleEnd
@@ -319,6 +321,15 @@ class ArchiveSource:
             return any(end < (note.timeline, note.entry) for end in ends)
 
         return {note: logged[note] for note in sorted(lost) if note in logged and follows_source(note)}
+
+    def later_metadata(self, plan: RecoveryPlan) -> ClusterMetadata | None:
+        """Return the metadata at the end of the archive, if that lies beyond the system shard that a plan recovers."""
+        ends = [(each.timeline, each.last_index) for each in self.histories if each.shard == SYSTEM_SHARD]
+        for order in plan.shards:
+            if order.shard == SYSTEM_SHARD and any(end > order.kept for end in ends):
+                with suppress(ArchiveDamaged):  # the plan warns of the entries that it loses
+                    return next(reversed(metadata_after(self.archive, self._catalog, order.kept)), None)
+        return None
 
     def inherited_isolations(self, shard: ShardId, source: RestoreSource) -> list[Isolation]:
         """See `Catalog.inherited_isolations`."""

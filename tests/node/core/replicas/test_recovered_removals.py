@@ -1,10 +1,12 @@
-"""Tests that a recovery of the system shard keeps the removals that a survivor knows, although no surviving log has them."""
+"""Tests that a recovery of the system shard keeps the removals that a survivor or the archive knows."""
 
 import pytest
 
+from cluster.ids import SYSTEM_SHARD
 from tests.node.core.recoveries import recover
 from tests.node.core.replicas.losses import lose
 from tests.node.core.world import World
+from tests.node.restore.split_cluster import Cluster
 
 
 @pytest.mark.parametrize(("protocol", "is_kept"), [(9, True), (8, False)])
@@ -29,3 +31,32 @@ def test_removals_outlast_the_end_of_the_log_once_every_node_can_apply_them(prot
     after = survivor.metadata.current
     assert after.recoveries
     assert [not after.access.grants, bool(after.access.revocations), not after.spaces] == [is_kept] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("knows_gap", "left"), [(False, ["ann@acme", "eve@acme"]), (True, ["eve@acme"])])
+def test_revocations_after_a_gap_in_the_archive_are_kept(knows_gap, left):
+    cluster = Cluster()
+    world, survivor = cluster.world, cluster.world.nodes["n1"].core
+
+    def change(do, **fields):
+        world.tell_system_at("n2", "access", {"do": do, **fields})
+        cluster.store.run(300)
+
+    world.tell_system_at("n2", "require", {"protocol": 9})
+    change("add_authority", name="acme")
+    for user in ("ann", "bob", "eve"):
+        change("grant", principal=f"{user}@acme", role=2)
+    cluster.isolate("n1")
+    before = cluster.last(SYSTEM_SHARD)
+    change("revoke", principal="ann@acme", role=2)
+    gap = cluster.last(SYSTEM_SHARD)
+    if knows_gap:
+        survivor.metadata_sync.take(world.nodes["n2"].core.metadata.current)
+    change("revoke", principal="bob@acme", role=2)
+    lose(world, "n2", "n3")
+    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and before < part.last <= gap)
+
+    plan = recover(world, "n2", "n3", store=cluster.store)
+    assert plan.shards[0].kept[1] <= before
+    assert [each.principal for each in survivor.metadata.current.access.grants] == left
