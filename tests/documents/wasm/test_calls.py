@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents import canonical_json
-from cluster.documents.runtime import Code, Settings
+from cluster.documents.runtime import Code, Invocation, Settings, Withdrawals
 from cluster.documents.wasm import calls
 from cluster.documents.wasm.guest import FUEL_PER_STEP
 from cluster.errors import InvalidPayload, TooLarge
@@ -201,6 +201,15 @@ def test_alarms_fire_repeat_and_are_cancelled(auction: Auction) -> None:
     assert len(auction.instance.pending.due(NOW_MS + 60_000, 9)) == 1
     assert auction.play({"ok": None, "effects": [{"do": "cancel", "call": "close"}]}).code is Code.OK
     assert auction.instance.pending.due_ms is None
+
+
+def test_effects_withdraw_failed_alarms(auction: Auction) -> None:
+    replacement = {"do": "after", "ms": 1000, "id": "soon", "call": "close", "args": {"answer": ""}}
+    effects = [{"do": "cancel", "id": "then"}, {"do": "cancel", "call": "close"}, replacement]
+    payload = auction.program.check("play", json.dumps({"answer": json.dumps({"ok": None, "effects": effects})}).encode())
+    withdrawals = Withdrawals()
+    auction.instance.run(Invocation("play", payload, ANN, NOW_MS, bytes(32), 2, withdrawals=withdrawals))
+    assert withdrawals == Withdrawals({"then", "soon"}, {"close"})
 
 
 def test_an_ask_is_stored_with_its_id(auction: Auction) -> None:
