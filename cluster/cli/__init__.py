@@ -15,6 +15,7 @@ target_options.py    the shared options that select a cluster
 selection.py         adds those options to suggested commands
 cluster_calls.py     `Cluster`, through which a command calls its cluster
 consent.py           shows the plans of a command, and obtains the user's consent
+document_plans.py    does that for the documents of a fork, restore or import
 finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options
 archive_expiry.py    how long the archive keeps erased or deleted data

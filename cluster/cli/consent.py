@@ -16,7 +16,7 @@ from cluster.cli.cluster_calls import Cluster
 from cluster.cli.output import err, in_terminal, say, wants_json
 from cluster.errors import ConsentRequired
 from cluster.foundation.command_errors import Refused
-from cluster.foundation.consent import Effect, EffectKind, Plan
+from cluster.foundation.consent import Effect, EffectKind, Plan, read_plan
 from cluster.router.auth.roles import PLANNED_FIELDS
 
 FLAGS: Final = {
@@ -99,11 +99,6 @@ def fetch_plan(cluster: Cluster, method: str, /, **fields: Any) -> Plan:
 def plan_request(method: str, /, **fields: Any) -> dict[str, Any]:
     """Return the fields of the GetPlan request for an admin call."""
     return {PLANNED_FIELDS[method]: fields}
-
-
-def read_plan(message: Any) -> Plan:
-    """Convert an OperationPlan message."""
-    return Plan(message.digest, tuple(Effect(EffectKind(each.kind), each.text) for each in message.effects))
 
 
 def obtain_consent(plans: Sequence[Plan], consent: Consent) -> None:

@@ -86,6 +86,11 @@ def effects_of(kind: EffectKind, texts: Iterable[str]) -> list[Effect]:
     return [Effect(kind, text) for text in texts]
 
 
+def read_plan(message: Any) -> Plan:
+    """Convert an OperationPlan message."""
+    return Plan(message.digest, tuple(Effect(EffectKind(each.kind), each.text) for each in message.effects))
+
+
 async def consenting(admin: Callable[..., Awaitable[Any]], method: str, **fields: Any) -> Any:
     """Make an admin call, and consent to whatever its plan is. The caller must know that there is nothing to lose."""
     try:

@@ -26,6 +26,12 @@ def listed(shards: Sequence[int]) -> str:
     return ", ".join(map(str, shards[:12])) + (f" and {len(shards) - 12} more" if len(shards) > 12 else "")
 
 
+def some_of(names: Sequence[str], most: int = 10) -> str:
+    """List the first names, and count the others."""
+    shown = ", ".join(names[:most])
+    return f"{shown} and {len(names) - most:,} more" if len(names) > most else shown
+
+
 def natural_order(name: str) -> list[str | int]:
     """Return a sort key that compares numbers by value, so that n2 precedes n10."""
     return [int(part) if index % 2 else part for index, part in enumerate(re.split(r"([0-9]+)", name))]

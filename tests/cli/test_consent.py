@@ -2,10 +2,10 @@
 
 import pytest
 
-from cluster.cli.consent import FLAGS, combined, read_plan
+from cluster.cli.consent import FLAGS, combined
 from cluster.errors import ConsentRequired, RejectedError
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.consent import NO_CHANGE, EffectKind
+from cluster.foundation.consent import NO_CHANGE, EffectKind, read_plan
 from cluster.v1 import admin_pb2
 from tests.cli.plans import answering, planned
 from tests.cli.stub_cluster import StubCluster

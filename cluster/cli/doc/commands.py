@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -34,6 +34,7 @@ from cluster.foundation.humanize import counted
 from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of, text_of
 from cluster.ids import DocumentId, Position
+from cluster.tools.transfer.exporting import pages_of
 
 Address = Annotated[str, typer.Argument(help="Document address: SPACE/KEY.", metavar="DOCUMENT")]
 Payload = Annotated[
@@ -326,17 +327,25 @@ def list_(
     prefix: Annotated[str, typer.Option("--prefix", help="Key prefix to filter by.")] = "",
     limit: Annotated[int, typer.Option("--limit", help="Maximum number of documents; 0 for all.", min=0)] = 1000,
     who: AsPrincipal = "",
+    remains: Annotated[bool, typer.Option("--remains", help="List the keys that have only a history instead.")] = False,
 ) -> None:
     """List the documents of a space.
+
+    With --remains, owners and operators see what else `moot doc erase` can remove: the histories of deleted documents and of
+    refused creations. The key of an erased document is listed until it is purged.
 
     Exit codes: 0 success. 3 no node is reachable. 4 rejected.
 
     Example: moot doc list chat --prefix room-
     """
 
-    async def list_rows(client: Client) -> list[tuple[str, Position]]:
+    async def list_rows(client: Client) -> list[tuple[str, Position, str]]:
         found = []
-        async for row in client.list(space, prefix, min(limit, 1000) or 1000):
+        if remains:
+            rows = _remains_of(client, space, prefix)
+        else:
+            rows = ((key, at, "") async for key, at in client.list(space, prefix, min(limit, 1000) or 1000))
+        async for row in rows:
             found.append(row)
             if limit and len(found) > limit:
                 break
@@ -345,17 +354,28 @@ def list_(
     rows = cluster.call(list_rows, who)
     more = bool(limit) and len(rows) > limit
     rows = rows[:limit] if limit else rows
-    if_json({"documents": [{"document": f"{space}/{key}", "position": position_json(at)} for key, at in rows], "more": more})
+    documents = [
+        {"document": f"{space}/{key}", "position": position_json(at)} | ({"status": status} if remains else {})
+        for key, at, status in rows
+    ]
+    if_json({"documents": documents, "more": more})
     if not rows:
         which = f" whose keys begin with {prefix}" if prefix else ""
-        say(f"there are no documents in {space}{which}", hint="moot space list")
+        say(f"there are no {'remains of ' if remains else ''}documents in {space}{which}", hint="moot space list")
         return
-    grid = table("document", ">position")
-    for key, position in rows:
-        grid.add(f"{space}/{key}", position)
+    grid = table("document", ">position", *["status"] * remains)
+    for key, position, status in rows:
+        grid.add(f"{space}/{key}", position, *[status] * remains)
     out.print(grid)
     if more:
         say("and more; --limit 0 lists all, --prefix narrows", "dim")
+
+
+async def _remains_of(client: Client, space: str, prefix: str) -> AsyncIterator[tuple[str, Position, str]]:
+    async for page in pages_of(client.admin, space, remains=True):
+        for each in page:
+            if each.problem and each.key.startswith(prefix):
+                yield each.key, Position(each.position.epoch, each.position.index), each.problem
 
 
 @contextmanager

@@ -35,14 +35,14 @@ def erase(
     With --history, only the history and the digests of accepted claims are erased. The document keeps running, and
     clients stay connected.
 
-    `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
-    To remove refused attempts to create a document, create it and then erase it.
+    `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document. It
+    also removes refused attempts to create a document. `moot doc list --remains` lists both kinds of key.
 
     With an archive, the command succeeds only once the archive has the erasure. If that takes more than a few seconds, repeat
     the command with the same reason within a day. It then only waits again, even if the key has been reused.
 
-    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
-    its replicas have diverged. 5 outcome unknown, or erased but not yet archived: retry.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the key was never used,
+    or its replicas have diverged. 5 outcome unknown, or erased but not yet archived: retry.
 
     Example: moot doc erase chat/ann --reason "she asked for it, #12"
     """

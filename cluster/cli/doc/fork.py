@@ -2,34 +2,37 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from cluster.cli.cluster_calls import Cluster, document_of
+from cluster.cli.consent import Consent, Digest
 from cluster.cli.doc.commands import position_json
 from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.roles import Roles, assuming, roles_given, roles_json, say_unknown
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
+from cluster.cli.document_plans import Recreate, RecreateErased, with_consent
 from cluster.cli.output import changing, if_json, say
-from cluster.cli.output_files import Overwrite, check_writable
+from cluster.cli.output_files import check_writable
 from cluster.client import Client
-from cluster.documents.execution.copied_state import alarms_in
-from cluster.documents.handlers.identities import IDENTITIES_FIELD
+from cluster.documents.execution.copied_state import alarms_in, work_lacked
 from cluster.errors import RejectedError
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.ids import DocumentId
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import cut, seen_by
-from cluster.tools.transfer.restoring import Restorer, Snapshot
+from cluster.tools.transfer.calls import Consents
+from cluster.tools.transfer.restoring import Restorer, Result, Snapshot
 
 WithAlarms = Annotated[
-    bool, typer.Option("--with-alarms", help="Also restore the alarms that were pending. Overdue ones fire immediately.")
+    bool, typer.Option("--with-alarms", help="Also restore the alarms that were pending. Overdue ones first run on a copy.")
 ]
-WithoutAlarms = Annotated[bool, typer.Option("--without-alarms", help="Confirm that omitted alarms end no role.")]
+WithoutAlarms = Annotated[
+    bool, typer.Option("--without-alarms", help="Confirm that omitted alarms, asks and flows end nobody's access.")
+]
 
 
 @changing("moot doc read {to}")
@@ -44,7 +47,12 @@ def fork(
     with_alarms: WithAlarms = False,
     without_alarms: WithoutAlarms = False,
     role: Roles = None,
-    force: Overwrite = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="With --output, replace the file. With --to, accept that users regain access.")
+    ] = False,
+    recreate: Recreate = False,
+    recreate_erased: RecreateErased = False,
+    digest: Digest = "",
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
@@ -53,10 +61,11 @@ def fork(
     the state that the principal could see: hidden fields have their default values.
 
     With --to, a single logged command creates a new document with that state. The constructor and the gate do not run. The new
-    document has no asks or flows. The code must have been deployed to the target space.
+    document has no asks or flows. The code must have been deployed to the target space. A state with alarms requires
+    --with-alarms or --without-alarms, and one that undoes a deletion, an erasure or a loss of access requires consent.
 
-    Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
-    the target already exists.
+    Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document,
+    the target already exists, or consent is missing.
 
     Example: moot doc fork cards/table --at 12 --output before-the-quarrel.json; moot doc fork cards/table --to cards/copy
     """
@@ -85,15 +94,20 @@ def fork(
             snapshot = snapshot_at(forked)._replace(seen_by=viewer or "")
         if not with_alarms:
             alarms_left = len(alarms_in(original.dump()))
-        may_keep_roles = alarms_left and not without_alarms and original.tree.is_set(IDENTITIES_FIELD)
-        if viewer and may_keep_roles:  # the leader never sees the alarms of a view
-            message = "the state has alarms, which may end the roles that @on.identify granted, and a view lacks them"
+        if viewer and (alarms_left or work_lacked(original.dump())) and not without_alarms:  # the node never sees them
+            message = "the state has alarms, asks or flows, which may end someone's access, and a view lacks them"
             next_step = "omit --as, write the view to a file with --output, or add --without-alarms if they end none"
             raise WrongUsage(message, state="nothing was sent", next_step=next_step)
         if not Path(source).is_file():
             failures_left = cluster.call(lambda client: _count_failures(client, snapshot))
-        restorer = partial(Restorer, with_alarms=with_alarms, without_alarms=without_alarms)
-        created = cluster.call(lambda client: restorer(client.admin).create(target, snapshot)).position
+        consent = Consent("Fork?", digest, force=force, recreate=recreate, recreate_erased=recreate_erased)
+        consents = Consents()
+
+        async def create(client: Client) -> Result:
+            restorer = Restorer(client.admin, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents)
+            return await restorer.create(target, snapshot)
+
+        created = with_consent(lambda: cluster.call(create), consents, consent).position
         assert created is not None, "a real run has a position"
         result = {"to": str(target), "made": position_json(created), "alarms_left": alarms_left, "failures_left": failures_left}
         text = f"{target} begins at {created} as {forked['document']} was"

@@ -12,10 +12,12 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
+from cluster.cli.consent import Consent, Digest
 from cluster.cli.doc.commands import Address, position_json, position_of
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, snapshot_at
 from cluster.cli.doc.history import Source, reading, state_of, warn
 from cluster.cli.doc.time_travel import show_patch
+from cluster.cli.document_plans import Force, Recreate, RecreateErased, plan_json, say_planned, with_consent
 from cluster.cli.output import changing, if_json, say
 from cluster.client import Client
 from cluster.errors import ClusterError
@@ -29,6 +31,7 @@ from cluster.tools.admin.history import exported_state
 from cluster.tools.local.connections import principal_of
 from cluster.tools.rpc.calls import ask_one
 from cluster.tools.rpc.gateways import gateways
+from cluster.tools.transfer.calls import Consents
 from cluster.tools.transfer.restoring import Restorer, Result, current_snapshot
 
 Patch = list[dict[str, Any]]
@@ -59,6 +62,10 @@ def repair(
     who: AsPrincipal = "",
     with_alarms: WithAlarms = False,
     without_alarms: WithoutAlarms = False,
+    force: Force = False,
+    recreate: Recreate = False,
+    recreate_erased: RecreateErased = False,
+    digest: Digest = "",
 ) -> None:
     """Modify the state of a document manually with a JSON Patch.
 
@@ -68,12 +75,14 @@ def repair(
 
     Instead of --patch, --back-to resets the fields to their values at an earlier position, and --like copies them from another
     document. Both work for states of any size, including their files. They leave asks and flows unchanged, as well as any field
-    that only one of the two states has. --back-to creates a deleted document again.
+    that only one of the two states has. A state whose alarms are not pending any more requires --with-alarms or
+    --without-alarms. One that undoes a deletion, an erasure or a loss of access requires consent.
 
     With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
     Exit codes: 0 success. 2 invalid usage, or the patch does not apply (--dry-run). 3 no node is reachable. 4 rejected, nothing
-    changed: the patch does not apply, or the document is not at the expected position. 5 outcome unknown: check `moot doc log`.
+    changed: the patch does not apply, the document is not at the expected position, or consent is missing. 5 outcome unknown:
+    check `moot doc log`.
 
     Example: moot doc repair chat/lobby --patch '[{"op": "replace", "path": "/title", "value": "tea"}]' --reason "typo, #12"
     """
@@ -90,9 +99,13 @@ def repair(
     if like or back_to:
         target = document_of(source)
         model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
+        consent = Consent("Repair?", digest, force=force, recreate=recreate, recreate_erased=recreate_erased)
+        consents = Consents()
 
         async def restore(client: Client) -> Result:
-            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms)
+            restorer = Restorer(
+                client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents
+            )
             if isinstance(model, DocumentId):
                 return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
             exported = await exported_state(cluster.routes, target, (model.epoch, model.index), warn)
@@ -100,7 +113,9 @@ def repair(
                 snapshot = snapshot_at(exported, model.index, model.epoch)
             return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
 
-        _say_restored(target, cluster.call(restore, who), thaw=thaw, dry_run=dry_run)
+        result = with_consent(lambda: cluster.call(restore, who), consents, consent)
+        _say_restored(target, result, plan_json(consents, consent), thaw=thaw, dry_run=dry_run)
+        say_planned(consents, consent)
     elif dry_run:
         wanted = [expected.epoch, expected.index] if expected is not None else None
         tried = {"patch": operations, "reason": reason, "expect": wanted, "thaw": thaw}
@@ -114,12 +129,12 @@ def repair(
         _say_repaired(target, Position(answer.position.epoch, answer.position.index), operations, thawed=thaw)
 
 
-def _say_restored(target: DocumentId, result: Result, *, thaw: bool, dry_run: bool) -> None:
+def _say_restored(target: DocumentId, result: Result, planned: dict[str, Any], *, thaw: bool, dry_run: bool) -> None:
     if result.position is None:
-        if_json({"document": str(target), "dry_run": True, "created": True, "alarms_left": result.alarms_left})
+        if_json({"document": str(target), "dry_run": True, "created": True, "alarms_left": result.alarms_left, **planned})
         say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
     elif dry_run:
-        _say_tried(str(target), result.position, result.patch, alarms_left=result.alarms_left)
+        _say_tried(str(target), result.position, result.patch, alarms_left=result.alarms_left, **planned)
     else:
         _say_repaired(target, result.position, result.patch, thawed=thaw, alarms_left=result.alarms_left)
     say_alarms_left(result.alarms_left)

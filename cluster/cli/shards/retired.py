@@ -8,11 +8,12 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import CHANGE_TIMEOUT_S, Cluster, run
-from cluster.cli.consent import Consent, Digest, obtain_consent, plan_request, read_plan
+from cluster.cli.consent import Consent, Digest, obtain_consent, plan_request
 from cluster.cli.durations import length_ms
 from cluster.cli.output import changing, command, if_json, out, say, styled, table
 from cluster.errors import ClusterError, UnknownNode
 from cluster.foundation.command_errors import Unreachable
+from cluster.foundation.consent import read_plan
 from cluster.foundation.humanize import counted, moment
 from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways

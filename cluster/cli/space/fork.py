@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Container
+from collections.abc import Callable, Container
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -18,7 +18,9 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import Cluster, open_client, run
+from cluster.cli.consent import Consent, Digest
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, say_failures_left
+from cluster.cli.document_plans import Force, Recreate, RecreateErased, accept_some, plan_json
 from cluster.cli.output import changing, err, if_json, progress, say, styled
 from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space, plan_text
@@ -27,6 +29,7 @@ from cluster.documents.deploy.bundle import code_hash
 from cluster.documents.deploy.restamping import restamped
 from cluster.errors import (
     ClusterError,
+    ConsentRequired,
     DocumentExists,
     FileGone,
     InvalidRequest,
@@ -43,7 +46,7 @@ from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
-from cluster.tools.transfer.calls import Problem, Report
+from cluster.tools.transfer.calls import Admin, Consents, Problem, Report
 from cluster.tools.transfer.deployments import restamp
 from cluster.tools.transfer.importing import copy_retired_keys
 from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Result, Snapshot
@@ -71,11 +74,15 @@ def fork(
     ],
     with_alarms: WithAlarms = False,
     without_alarms: WithoutAlarms = False,
+    force: Force = False,
+    recreate: Recreate = False,
+    recreate_erased: RecreateErased = False,
+    digest: Digest = "",
 ) -> Exit:
     """Copy all documents of a space from a restored node into a new space of a running cluster.
 
     The new space gets the code that the original had at the restored point in time. The copies have no asks or flows.
-    Retired keys stay retired.
+    Retired keys stay retired. A document that undoes a deletion, an erasure or a loss of access is copied only with consent.
 
     Existing documents are left unchanged, so you can repeat an interrupted command. To put documents back under their own keys,
     use `moot space restore`.
@@ -89,7 +96,13 @@ def fork(
     checked_space(to)
     check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
     access = access_to_node(restored)
-    count, results = run(_fork_space(access, cluster, name, to, with_alarms=with_alarms, without_alarms=without_alarms))
+    consent = Consent("Copy these documents too?", digest, force=force, recreate=recreate, recreate_erased=recreate_erased)
+    consents = Consents()
+    restorer_of = partial(Restorer, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents)
+    count, results = run(_fork_space(access, cluster, name, to, restorer_of))
+    accept_some(consents, consent)
+    if consents.accepted:
+        results |= run(_fork_space(access, cluster, name, to, restorer_of))[1]
     left_out = {key: result.cause for key, result in results.items() if result.outcome == "failed"}
     alarms_left = sum(result.alarms_left for result in results.values())
     failures_left = sum(result.failures_left for result in results.values())
@@ -101,6 +114,7 @@ def fork(
             "left_out": left_out,
             "alarms_left": alarms_left,
             "failures_left": failures_left,
+            **plan_json(consents, consent),
         }
     )
     say(styled(to, "bold") + f" has {counted(count - len(left_out), 'document')} of {name} as they were")
@@ -112,7 +126,7 @@ def fork(
 
 
 async def _fork_space(
-    access: NamedCluster, cluster: Cluster, name: str, to: str, *, with_alarms: bool, without_alarms: bool
+    access: NamedCluster, cluster: Cluster, name: str, to: str, restorer_of: Callable[[Admin], Restorer]
 ) -> tuple[int, dict[str, Result]]:
     """Return the number of documents and of refused retired keys, and the result for each one that the target space lacked."""
     results: dict[str, Result] = {}
@@ -123,7 +137,7 @@ async def _fork_space(
         results |= {each.key: Result("failed", cause=each.cause) for each in taken}
         existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
-        restorer = Restorer(present.admin, with_alarms=with_alarms, without_alarms=without_alarms)
+        restorer = restorer_of(present.admin)
 
         async def copy(key: str) -> None:
             results[key] = await _copy_document(past, restorer, name, to, key, codes)
@@ -208,7 +222,7 @@ async def _copy_document(past: Client, restorer: Restorer, name: str, to: str, k
         return await restorer.create(DocumentId(to, key), snapshot)
     except DocumentExists:
         return Result("unchanged")
-    except (FileGone, InvalidRequest, TooLarge) as error:
+    except (ConsentRequired, FileGone, InvalidRequest, TooLarge) as error:
         return Result("failed", cause=error.message)
 
 

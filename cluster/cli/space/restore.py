@@ -14,8 +14,10 @@ import typer
 
 from cluster.cli.backup.commands import moment_ms
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, open_client
+from cluster.cli.consent import Consent, Digest
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, say_failures_left, snapshot_at
 from cluster.cli.doc.history import warn
+from cluster.cli.document_plans import Force, Recreate, RecreateErased, accept_some, plan_json, say_planned
 from cluster.cli.output import command, failure_of, if_json, named_file, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.fork import PAGE
@@ -28,7 +30,7 @@ from cluster.replay.file import position_of
 from cluster.tools.admin.history import exported_state, position_at_time
 from cluster.tools.local.connections import access_to_node
 from cluster.tools.rpc.calls import NodeRoute
-from cluster.tools.transfer.calls import Admin, Backoff
+from cluster.tools.transfer.calls import Admin, Backoff, Consents
 from cluster.tools.transfer.restoring import Outcome, Restorer, Result, Snapshot, current_snapshot
 
 _ABSENT: Final = Result("skipped", cause="it did not exist at that time")
@@ -60,14 +62,20 @@ def restore(
     who: AsPrincipal = "",
     with_alarms: WithAlarms = False,
     without_alarms: WithoutAlarms = False,
+    force: Force = False,
+    recreate: Recreate = False,
+    recreate_erased: RecreateErased = False,
+    digest: Digest = "",
 ) -> Exit:
     """Put the documents of a space back to their state at an earlier time.
 
     Each document gets its earlier fields and files with one logged command, as with `moot doc repair --back-to`. Its later
     writes are lost. Documents that did not exist at that time are skipped. Roll back bad code first.
 
-    With --at, the states come from the documents' histories, and a deleted document is created again only if --key names it.
-    With --from, they come from an archive, and all deleted documents are created again.
+    With --at, the states come from the documents' histories, and include a deleted document only if --key names it. With
+    --from, they come from an archive, and include all deleted documents.
+
+    A document whose state undoes a deletion, an erasure or a loss of access is restored last, and only with consent.
 
     To resume, repeat the command with the same --log. Documents that are done are skipped, and keep their newer writes.
 
@@ -88,34 +96,54 @@ def restore(
     at_ms = moment_ms(at) if at else 0.0
     access = None if restored is None else access_to_node(restored)
     results = _Results(log, at or str(restored), dry_run=dry_run)
+    consent = Consent("Restore these documents too?", digest, force=force, recreate=recreate, recreate_erased=recreate_erased)
+    consents = Consents()
+    held: dict[DocumentId, Result] = {}
+
+    def report(document: DocumentId, result: Result) -> None:
+        if str(document) in consents.wanted and not dry_run:
+            held[document] = result
+        else:
+            held.pop(document, None)
+            results.add(document, result)
 
     async def put_back(client: Client) -> None:
         async with AsyncExitStack() as stack:
             past = None if access is None else await stack.enter_async_context(open_client(access, NODE_OPERATOR))
-            documents = set(named)
-            if not named:
+            documents = set(map(DocumentId.parse, consents.accepted)) or set(named)
+            if not documents:
                 for each in filter(None, (client, past)):
                     documents |= {DocumentId(name, key) async for key, _ in each.list(name, prefix=prefix, page_size=PAGE)}
 
             source = partial(_from_node, past.admin) if past else partial(_from_history, client.admin, cluster.routes, at_ms)
             remaining = sorted(each for each in documents if str(each) not in results.done)
-            restorer = Restorer(client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms)
-            await restorer.put_back_all(remaining, source, results.add)
+            restorer = Restorer(
+                client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents
+            )
+            await restorer.put_back_all(remaining, source, report)
 
     try:
         cluster.call(put_back, who)
+        if not dry_run:
+            accept_some(consents, consent)
+        if consents.accepted:
+            cluster.call(put_back, who)
     except ClusterError as error:
         failed = failure_of(error)
         if results.rows and not dry_run:
             failed.state = "some documents may have been restored; repeat the command to resume"
         raise failed from None
+    for document, result in held.items():
+        results.add(document, result)
     counts = Counter(row["outcome"] for row in results.rows)
     totals = {outcome: counts[outcome] for outcome in get_args(Outcome)} | {"done_before": len(results.done)}
-    if_json({"space": name, "dry_run": dry_run, **totals, "documents": results.rows})
+    if_json({"space": name, "dry_run": dry_run, **totals, "documents": results.rows, **plan_json(consents, consent)})
     summary = ", ".join(f"{count:,} {what.replace('_', ' ')}" for what, count in totals.items() if count)
     say(f"{'dry run of ' if dry_run else ''}{name}: {summary or 'no documents'}")
     say_alarms_left(sum(row["alarms_left"] for row in results.rows))
     say_failures_left(sum(row["failures_left"] for row in results.rows))
+    if dry_run:
+        say_planned(consents, consent)
     return Exit.NO if counts["failed"] else Exit.DONE
 
 

@@ -13,6 +13,8 @@ from typing import Annotated, Any, Final
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
+from cluster.cli.consent import Consent, Digest
+from cluster.cli.document_plans import Recreate, RecreateErased, accept_some, plan_json
 from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.output_files import Overwrite, check_writable
 from cluster.cli.selection import with_selection
@@ -147,16 +149,21 @@ def import_(
     encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: detected.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
     who: AsPrincipal = "",
+    with_alarms: Annotated[bool, typer.Option("--with-alarms", help="Accept that overdue alarms fire at once.")] = False,
+    recreate: Recreate = False,
+    recreate_erased: RecreateErased = False,
+    digest: Digest = "",
 ) -> Exit:
     """Create documents from an export, or from your own CSV or JSON.
 
     An export brings its code, and creates the space if necessary. For your own data, deploy the class first. Each row then
     holds the arguments of its constructor or, if it has none, the values of its fields.
 
-    The whole file is checked first. A row with an ambiguous number, date or time is refused, and the error names the option to
-    add. A note names each assumption, so use --dry-run first.
+    The whole file is checked first. A row with an ambiguous number, date, time or missing value is refused, and the error
+    names the option to add. A note names each assumption, so use --dry-run first.
 
     Existing documents are never changed. To resume an interrupted import, or after correcting refused rows, run it again.
+    A document that was deleted or erased, or that has overdue alarms, is imported last, and only with consent.
 
     Exit codes: 0 success. 1 some documents were refused (their lines and the causes are printed). 2 the file is unusable,
     nothing changed. 3 no node is reachable. 4 the request was rejected. 5 outcome unknown: run it again.
@@ -185,6 +192,9 @@ def import_(
         dry_run=dry_run,
     )
     report, listed = _report(name)
+    consent = Consent(
+        "Import these documents too?", digest, recreate=recreate, recreate_erased=recreate_erased, with_alarms=with_alarms
+    )
     with ExitStack() as stack:
         with named_file("read", file, "nothing changed"):
             source = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
@@ -205,14 +215,22 @@ def import_(
             with progress("checking" if dry_run else "importing", total) as advance:
                 report.on_progress = advance
                 cluster.call(send, who)
+            accept_some(report.consents, consent)
+            if report.consents.accepted:
+                report.on_note = lambda text: None  # the first pass has printed them
+                with progress("importing", total) as advance:
+                    report.on_progress = advance
+                    cluster.call(send, who)
         except ClusterError as error:
             failed = failure_of(error)
             is_rejected = isinstance(error, RejectedError) and error.applied is Applied.NO
             if not dry_run and (report.transferred or not is_rejected):
                 failed.state = f"stopped after at least {counted(report.transferred, 'document')}; repeat the command to resume"
             raise failed from None
+    for problem in report.held.values():
+        report.refuse(*problem)
     counts = {"imported": report.transferred, "existing": report.existing, "refused": report.problems}
-    if_json({"space": name, "dry_run": dry_run, **counts, "problems": listed})
+    if_json({"space": name, "dry_run": dry_run, **counts, "problems": listed, **plan_json(report.consents, consent)})
     documents = counted(report.transferred, "document")
     done = f"dry run: {documents} passed validation" if dry_run else f"imported {documents} into {name}"
     others = ((report.existing, "already present"), (report.problems, "refused"))

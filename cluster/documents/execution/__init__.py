@@ -19,5 +19,6 @@ expanded_input.py limits what defaults add to an input, before the leader logs i
 body_types.py     finds the types as which HTTP handlers read their bodies
 repairs.py        applies an operator's patch to the state
 copied_state.py   decides which hidden fields a restore or fork copies
+readmission.py    finds the principals to whom an earlier state gives access back
 foreign_state.py  validates an imported state
 """

@@ -2,7 +2,8 @@
 
 Unlike a fork, an import keeps the document's alarms, asks, flows and failed commands. The index continues from the exported
 position, because generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a
-repeated import is recognized even after the document has changed.
+repeated import is recognized even after the document has changed. Its overdue alarms may end someone's access, so it serves
+no client until they have fired (`cluster.shard.faults.suspension`).
 
 A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, and refuses a creation by
 itself, because the code that asks its space may be deployed later.
@@ -184,6 +185,7 @@ def run(live: LiveDocument, run: Run) -> Outcome:
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
     _adopt_failures(live, order.failed)
+    live.overdue_ms = run.now_ms
     return Outcome(Code.OK, b"null", writes=live.imported)
 
 

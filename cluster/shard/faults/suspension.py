@@ -7,7 +7,8 @@ Such a document runs only upgrades and the commands of operators. A client's com
 upgrade before it has failed: the leader does not propose it, or apply rejects it (`upgrades.check_not_overtaken`). The leader's
 own commands, such as alarms, are proposed only once the upgrade has been applied.
 
-Operations also wait while a link holds a field that its source hides, until the leader has logged the corrected copy.
+Operations also wait while a link holds a field that its source hides, until the leader has logged the corrected copy, and while
+an imported document has overdue alarms.
 
 Invariant: suspension determines what leaders propose and replicas serve. Apply ignores it, so logged commands always replay.
 """
@@ -45,6 +46,11 @@ def upgrading_error() -> Unavailable:
     return Unavailable("the document is catching up with a deployment", retry_after_ms=UPGRADE_RETRY_MS)
 
 
+def importing_error() -> Unavailable:
+    """Return the error for an operation that must be retried once its imported document has fired its overdue alarms."""
+    return Unavailable("the document is being imported", retry_after_ms=UPGRADE_RETRY_MS)
+
+
 def suspended_error(space: str, principal: str = "", message: str = "") -> ClusterError:
     """Return the error for an operation on suspended code. Other documents must retry, or their messages would be lost."""
     message = message or f"the code was deployed by an earlier release, and is suspended; deploy {space} again"
@@ -68,8 +74,11 @@ def refusal(
 
     A stranded document is recorded for `moot status`.
 
+    principal: the caller, or empty for the leader's own commands.
     channel: the name of the message, or None if the operation may call any handler.
     """
+    if live.overdue_ms and principal and live.is_catching_up():
+        return importing_error()
     is_old = metadata.suspends(live.program)
     has_links = live.instance is not None and live.instance.links is not None
     if not (is_old or has_links or live.upgrade_failed or live.frozen) and (live.id.space, live.code_hash) in metadata.standing:

@@ -1,4 +1,4 @@
-"""Builds the pages of a space export: the complete states of a shard's documents, in key order.
+"""Builds the pages of a space export: the complete states of a shard's documents, or the statuses of its keys, in key order.
 
 Documents are not loaded, so an export neither runs their code nor evicts the working set from the cache.
 
@@ -9,15 +9,22 @@ also lists the retired keys (`cluster.shard.system.deciders`) with the state `RE
 from __future__ import annotations
 
 import base64
+import enum
+from hashlib import blake2b
 from typing import Final
 
 from msgspec import Struct
 
+from cluster.ids import DocumentId
 from cluster.shard.apply.imports import RETIRED
-from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, decode_record
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, LiveDocument, decode_record
+from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.erased_history import is_erasure
+from cluster.shard.refusals import held_error
+from cluster.shard.storage.history import HistoryStore
 
 PAGE_DOCUMENTS: Final = 256
 PAGE_BYTES: Final = 512 * 1024
@@ -48,6 +55,43 @@ class ExportPage(Struct):
     """A leader's reply to EXPORT. It has the shape of a listing's page, so the same page tokens traverse the shards."""
 
     documents: list[ExportedDocument]
+    next_page_token: str = ""
+
+
+class Status(enum.Enum):
+    """What a shard stores under a key."""
+
+    UNKNOWN = ""
+    """The leader has release 0.8, and has replied with a page of states."""
+    UNUSED = "unused"
+    EXISTS = "exists"
+    DELETED = "deleted"
+    ERASED = "erased"
+    REFUSED = "refused"
+    """Only the history of refused creations."""
+
+
+class KeyStatus(Struct, omit_defaults=True):
+    """The status of a key, with the position of its last command. The other fields are set only if a request names the key.
+
+    may_be_purged: whether the key has no document or tombstone, and the shard has purged some of its space.
+    erased_at: the position of the erasure with which its history begins.
+    arguments: the digest of the arguments that created the document, if its history has them.
+    """
+
+    key: str
+    status: Status = Status.UNKNOWN
+    epoch: int = 0
+    index: int = 0
+    may_be_purged: bool = False
+    erased_at: tuple[int, int] | None = None
+    arguments: bytes = b""
+
+
+class StatusPage(Struct):
+    """A leader's reply to EXPORT with `wants_status`."""
+
+    documents: list[KeyStatus]
     next_page_token: str = ""
 
 
@@ -93,3 +137,46 @@ def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, 
     frozen = bool(current.frozen)
     failed = current.failed or NO_FAILURES  # only the default itself is omitted
     return ExportedDocument(key, epoch, current.index, current.code_hash, state, frozen, current.pack, failed=failed)
+
+
+def status_page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, last: bool) -> StatusPage:
+    """Like `page_of`, with the status of each key."""
+    statuses = [_status_of(key, cache.peek_with_stubs(space, key) or decode_record(body)) for key, body in rows]
+    return StatusPage(statuses, "" if last else base64.urlsafe_b64encode(rows[-1][0].encode()).decode())
+
+
+def full_status_of(cache: DocumentCache, history: HistoryStore, document: DocumentId, body: bytes) -> KeyStatus:
+    """Return all that is known about a key. `body` is its checkpoint, maybe stale. Raises StorageDamaged or Unavailable."""
+    if document in cache.held:
+        raise held_error()
+    current = cache.peek_with_stubs(*document) or (decode_record(body) if body else None)
+    status = _status_of(document.key, current)
+    status.may_be_purged = not status.epoch and document.space in cache.purged.floors
+    if current is None:
+        return status
+
+    first = history.first(document)
+    if first is not None and is_erasure(first.body):
+        status.erased_at = first.first
+    beginning = (current.created_epoch or 1, 1)
+    row = history.first(document, beginning)
+    if row is not None and row.first == beginning and (command := decode_row(row.body).commands[0]).kind == CommandKind.CREATE:
+        status.arguments = digest_of(command.payload)
+    return status
+
+
+def digest_of(payload: bytes) -> bytes:
+    """Return the digest by which an import is compared with the creation of its document."""
+    return blake2b(payload, digest_size=16).digest()
+
+
+def _status_of(key: str, current: LiveDocument | DocumentCheckpoint | None) -> KeyStatus:
+    if current is None or not (current.epoch or current.index):
+        return KeyStatus(key, Status.UNUSED)
+    if current.alive:
+        status = Status.EXISTS
+    elif current.erased_ms:
+        status = Status.ERASED
+    else:
+        status = Status.DELETED if current.epoch else Status.REFUSED
+    return KeyStatus(key, status, current.epoch, current.index)

@@ -8,7 +8,7 @@ importing.py       imports an export
 deployments.py     exports the code of a space, and deploys it again
 settings.py        exports the settings of a space, and applies them again
 restoring.py       writes whole states into documents, for forks and restores
-overdue_alarms.py  ends the expired roles of a state before it is restored
+overdue_alarms.py  runs the overdue alarms of a state before it is restored
 batches.py         sends documents to the cluster in batches
 text_input.py      detects the encoding of an input file
 rows.py            the rows of a user's own data, and the matching of their columns

@@ -6,9 +6,10 @@ import asyncio
 from collections import deque
 from typing import Any, Final
 
-from cluster.errors import Applied, BalanceExhausted, Unavailable
+from cluster.errors import Applied, BalanceExhausted, ConsentRequired, Unavailable
+from cluster.foundation.consent import read_plan
 from cluster.shard.apply.imports import RETIRED
-from cluster.tools.transfer.calls import Admin, Backoff, Report, insist
+from cluster.tools.transfer.calls import Admin, Backoff, Problem, Report, insist, refusal_of
 
 BATCH_DOCUMENTS_FIRST: Final = 4
 BATCH_DOCUMENTS_MAX: Final = 256
@@ -24,9 +25,13 @@ Imported = dict[str, Any]
 
 
 class ImportBatcher:
-    """The buffer of an import. Leaving its context waits for all results. A dry run sends nothing."""
+    """The buffer of an import. Leaving its context waits for all results. A dry run sends nothing.
 
-    def __init__(self, admin: Admin, space: str, report: Report, *, dry_run: bool) -> None:
+    source_space: the space from which the documents were exported, if any.
+    """
+
+    def __init__(self, admin: Admin, space: str, report: Report, *, dry_run: bool, source_space: str = "") -> None:
+        self._source_space = source_space
         self._admin = admin
         self._space = space
         self._report = report
@@ -49,6 +54,11 @@ class ImportBatcher:
             for task in self._sending:
                 task.cancel()
             await asyncio.gather(*self._sending, return_exceptions=True)
+
+    def takes(self, key: str) -> bool:
+        """Return whether this pass imports a key. The second pass has only the documents that the user has accepted."""
+        accepted = self._report.consents.accepted
+        return not accepted or f"{self._space}/{key}" in accepted
 
     async def add(self, line: int, document: Imported) -> None:
         """Buffer the document from this line of the input."""
@@ -95,8 +105,9 @@ class ImportBatcher:
         pending = list(range(len(documents)))
         backoff = Backoff()
         while pending:
+            batch = [self._with_consent(documents[at]) for at in pending]
             answer = await insist(
-                self._admin, "ImportDocuments", space=self._space, documents=[documents[at] for at in pending]
+                self._admin, "ImportDocuments", space=self._space, documents=batch, source_space=self._source_space
             )
             results.update(zip(pending, answer.results, strict=True))
             if not all(each.retryable for each in answer.results):
@@ -105,12 +116,20 @@ class ImportBatcher:
                 await backoff.wait(Unavailable(results[pending[0]].message, applied=Applied.UNKNOWN))
         return list(results.values())
 
+    def _with_consent(self, document: Imported) -> Imported:
+        return document | {"consent": self._report.consents.accepted.get(f"{self._space}/{document['key']}", "")}
+
     def record(self, line: int, document: Imported, result: Any) -> None:
         """Add a result to the report. Raises BalanceExhausted, which all further documents would receive too."""
         if result.reason == BalanceExhausted.reason:
             raise BalanceExhausted(result.message)
-        if result.reason:
-            self._report.refuse(line, document["key"], result.message)
+        key = document["key"]
+        self._report.held.pop(key, None)
+        if result.reason == ConsentRequired.reason:
+            plan = self._report.consents.wanted[f"{self._space}/{key}"] = read_plan(result.plan)
+            self._report.held[key] = Problem(line, key, refusal_of(plan))
+        elif result.reason:
+            self._report.refuse(line, key, result.message)
         elif document.get("state") == RETIRED:
             return
         elif result.existed:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
+from cluster.foundation.consent import Plan
 
 PATIENCE_S: Final = 60.0
 """How long a step is retried. It covers several elections."""
@@ -27,12 +28,30 @@ class Problem(NamedTuple):
 
 
 @dataclass(slots=True)
+class Consents:
+    """The plans of single documents, by address. A first pass skips the documents that need consent, and a second writes them.
+
+    wanted: the plans that have no consent yet.
+    accepted: the digests of those that the user has accepted.
+    """
+
+    wanted: dict[str, Plan] = field(default_factory=dict)
+    accepted: dict[str, str] = field(default_factory=dict)
+
+    def accept(self, documents: Iterable[str]) -> None:
+        """Consent to the wanted plans of these documents."""
+        for document in list(documents):
+            self.accepted[document] = self.wanted.pop(document).digest
+
+
+@dataclass(slots=True)
 class Report:
     """The running totals of a transfer. Problems are passed on instead of stored, because there can be any number of them.
 
     on_progress: receives the number of documents that have been handled.
     on_note: receives warnings and assumptions about the input.
     existing: the number of documents that an import found already present.
+    held: the documents that an import has skipped because they need consent, by key. They do not count as problems.
     """
 
     on_problem: Callable[[Problem], None]
@@ -41,6 +60,8 @@ class Report:
     transferred: int = 0
     existing: int = 0
     problems: int = 0
+    held: dict[str, Problem] = field(default_factory=dict)
+    consents: Consents = field(default_factory=Consents)
 
     def refuse(self, line: int, key: str, cause: str) -> None:
         """Report a document that is not transferred."""
@@ -49,6 +70,11 @@ class Report:
 
     def show_progress(self) -> None:
         self.on_progress(self.transferred + self.existing + self.problems)
+
+
+def refusal_of(plan: Plan) -> str:
+    """Return why a document was not written without consent to its plan."""
+    return f"it needs consent: {'; '.join(each.text for each in plan.effects)}"
 
 
 class Backoff:

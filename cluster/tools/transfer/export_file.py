@@ -142,8 +142,13 @@ def _damage_error(line: int, cause: str) -> WrongUsage:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """The description of a verified export. `used` holds the hashes of the code that its documents run."""
+    """The description of a verified export.
 
+    name: the name of its space.
+    used: the hashes of the code that its documents run.
+    """
+
+    name: str
     space: Space
     used: set[str]
     end: End
@@ -198,7 +203,7 @@ def verify(text: TextIO) -> Summary:
                     raise _damage_error(line, "code is missing")
                 if (following := next(records, None)) is not None:
                     raise _damage_error(following[0], "it continues after its end record")
-                return Summary(space, used, record)
+                return Summary(header.space, space, used, record)
             case _:
                 raise _damage_error(line, "it has a second header")
     raise _damage_error(line, "it is truncated: the end record is missing")

@@ -54,11 +54,13 @@ def from_own_replicas(node: Admin) -> Admin:
     return admin
 
 
-async def pages_of(admin: Admin, space: str, page_size: int = 0) -> AsyncIterator[Any]:
-    """Yield the `ExportedDocument` entries of each page of a space, including its retired keys."""
+async def pages_of(admin: Admin, space: str, page_size: int = 0, **options: bool) -> AsyncIterator[Any]:
+    """Yield the `ExportedDocument` entries of each page of a space, with its retired keys. `options` go into the request."""
     token = ""
     while True:
-        page = await insist(admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True)
+        page = await insist(
+            admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True, **options
+        )
         yield page.documents
         if not (token := page.next_page_token):
             return

@@ -36,9 +36,13 @@ async def import_export(
     dry_run: bool = False,
     entropy: Callable[[int], bytes] = os.urandom,
 ) -> None:
-    """Import an export for which `verify` returned `summary`. Raises CommandFailed or ClusterError."""
-    await prepare_space(admin, space, text, summary, report, dry_run=dry_run)
-    batches = ImportBatcher(admin, space, report, dry_run=dry_run)
+    """Import an export for which `verify` returned `summary`. Raises CommandFailed or ClusterError.
+
+    Once the report has accepted plans, only their documents are imported.
+    """
+    if not report.consents.accepted:
+        await prepare_space(admin, space, text, summary, report, dry_run=dry_run)
+    batches = ImportBatcher(admin, space, report, dry_run=dry_run, source_space=summary.name)
 
     async def import_with_files(line: int, document: Imported, chunks: IO[bytes]) -> None:
         (result,) = await batches.send([document])  # a document that is already present needs no upload
@@ -56,6 +60,9 @@ async def import_export(
             for line, record in records_of(text):
                 if isinstance(record, Chunk) and not dry_run:
                     chunks.write(line_of(record))
+                elif isinstance(record, Omitted | Retired | Document) and not batches.takes(record.key):
+                    chunks.seek(0)
+                    chunks.truncate()
                 elif isinstance(record, Omitted):
                     report.refuse(line, record.key, f"it is missing from the export: {record.reason}")
                 elif isinstance(record, Retired):

@@ -1,4 +1,4 @@
-"""Runs the overdue alarms of an earlier state on a local copy, so that its expired roles have ended before anyone sees it."""
+"""Runs the overdue alarms of an earlier state on a local copy, so that expired access has ended before anyone sees it."""
 
 from __future__ import annotations
 
@@ -41,5 +41,5 @@ def run_overdue(
         if outcome.deletes:
             raise InvalidRequest(f"an overdue alarm of that state deletes {document}")
         if outcome.code not in (Code.OK, Code.REFUSED):
-            raise InvalidRequest(f"an overdue alarm of that state fails, and may leave an expired role:\n{outcome.error}")
+            raise InvalidRequest(f"an overdue alarm of that state fails, and may leave expired access:\n{outcome.error}")
     raise InvalidRequest(f"the alarms of that state are still overdue after {FIRINGS_MAX:,} firings")

@@ -16,10 +16,9 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.execution.copied_state import StoredAlarm, accepts_claims, alarms_in, disarm
+from cluster.documents.execution.copied_state import NO_STATE, alarms_in, alarms_lacked, disarm, work_lacked
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.execution.unattended import ALARM
@@ -31,6 +30,7 @@ from cluster.documents.state.patches.patch import Patch
 from cluster.documents.state.values.blob import UPLOAD_DIGITS
 from cluster.errors import (
     Applied,
+    ConsentRequired,
     DocumentDeleted,
     DocumentFrozen,
     FileGone,
@@ -40,12 +40,13 @@ from cluster.errors import (
     UnknownDocument,
     UploadLost,
 )
+from cluster.foundation.consent import Plan, read_plan
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands, decode_failures
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.admin.versions import Versions
-from cluster.tools.transfer.calls import Admin, Backoff, insist
+from cluster.tools.transfer.calls import Admin, Backoff, Consents, insist, refusal_of
 from cluster.tools.transfer.overdue_alarms import run_overdue
 
 AT_ONCE: Final = 8
@@ -61,6 +62,8 @@ class Snapshot(NamedTuple):
     origin: the cluster that has the state's code and files, unless that is the cluster that is written to.
     seen_by: the principal to whose view the state is limited, if any.
     failed: the document's failed commands, unless the state comes from its history.
+    omitted: describes the pending work that was removed from the state.
+    advanced: the number of overdue alarms that have run on the state since `position`.
     """
 
     source: DocumentId
@@ -70,6 +73,8 @@ class Snapshot(NamedTuple):
     origin: Admin | None = None
     seen_by: str = ""
     failed: FailedCommands = NO_FAILURES
+    omitted: frozenset[str] = frozenset()
+    advanced: int = 0
 
 
 class Result(NamedTuple):
@@ -109,7 +114,8 @@ class Restorer:
     reason: recorded in the history of each existing document that changes.
     thaw: whether to unfreeze the documents too.
     with_alarms: whether the snapshots' alarms replace those of the documents.
-    without_alarms: whether to leave them behind even if the class has @on.identify.
+    without_alarms: whether to leave all pending work behind, although it may end someone's access.
+    consents: has the consent for each document. If that is missing, it receives the plan, and ConsentRequired is raised.
     """
 
     admin: Admin
@@ -119,15 +125,18 @@ class Restorer:
     entropy: Callable[[int], bytes] = os.urandom
     with_alarms: bool = False
     without_alarms: bool = False
+    consents: Consents = field(default_factory=Consents)
     wall_s: Callable[[], float] = time.time
     _programs: dict[bytes, DocumentProgram] = field(default_factory=dict)
     _versions: dict[tuple[str, bytes], Versions] = field(default_factory=dict)
 
     async def create(self, target: DocumentId, snapshot: Snapshot) -> Result:
         """Create a document with the state of a snapshot. Raises DocumentExists."""
-        left = self._alarms_left(snapshot, {})
-        snapshot = await self._settle_alarms(target, snapshot)
-        position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, seen_by=snapshot.seen_by)
+        left = self._alarms_left(snapshot, NO_STATE)
+        snapshot = await self._settle_alarms(target, _with_alarms_only(snapshot, NO_STATE))
+        reached = Position(snapshot.position.epoch, snapshot.position.index + snapshot.advanced)
+        fork = {"position": asdict(reached), "taken_at": asdict(snapshot.position), "seen_by": snapshot.seen_by}
+        position = await self._write(target, snapshot, dry_run=self.dry_run, create=True, **fork)
         return Result("created", position, alarms_left=left, failures_left=snapshot.failed.count)
 
     async def replace(self, target: DocumentId, snapshot: Snapshot, expected: Position | None = None) -> Result:
@@ -186,15 +195,14 @@ class Restorer:
         target = current.source
         kept = list[str]()
         program = await self._program(current)
-        left = self._alarms_left(snapshot, alarms_in(current.state))
+        left = self._alarms_left(snapshot, current.state)
+        snapshot = _with_alarms_only(snapshot, current.state)
         if snapshot.code_hash != current.code_hash:
             # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
             with suppress(FileGone):
                 await self._write(target, current._replace(state=disarm(current.state)), dry_run=True, reason=self.reason)
-            # The leader decides about the alarms, so it must see them.
-            state = disarm(snapshot.state, keep_alarms=True)
             renames = await self._renames(target.space, snapshot.code_hash, current.code_hash)
-            state, kept = carry_over(program, target, state, await self._program(snapshot), renames)
+            state, kept = carry_over(program, target, snapshot.state, await self._program(snapshot), renames)
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         snapshot = await self._settle_alarms(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
@@ -205,29 +213,23 @@ class Restorer:
         position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
         return Result("restored", position or current.position, patch, alarms_left=left)
 
-    def _alarms_left(self, snapshot: Snapshot, pending: dict[str, StoredAlarm]) -> int:
+    def _alarms_left(self, snapshot: Snapshot, current: bytes) -> int:
         """Count the alarms of a snapshot that are neither restored nor still pending."""
-        if self.with_alarms:
-            return 0
-        alarms = alarms_in(snapshot.state)
-        return sum(not _is_same(alarm, pending.get(id)) for id, alarm in alarms.items())
+        return 0 if self.with_alarms else len(alarms_lacked(snapshot.state, current))
 
     async def _settle_alarms(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
-        """Return a snapshot with the alarms that the leader should see."""
+        """Return a snapshot with the alarms that the node should see."""
         if self.without_alarms:  # the preview must not show them either
-            return snapshot._replace(state=disarm(snapshot.state))
-        return await self._end_expired_roles(target, snapshot)
-
-    async def _end_expired_roles(self, target: DocumentId, snapshot: Snapshot) -> Snapshot:
-        """Run the overdue alarms of a class with @on.identify. In the cluster, viewers would see the state before they fire."""
+            return snapshot._replace(state=disarm(snapshot.state), omitted=frozenset())
         if not (self.with_alarms and alarms_in(snapshot.state)):
             return snapshot
+
+        # In the cluster, viewers would see the state before its overdue alarms fire, and those would repeat their messages.
         program = await self._program(snapshot)
-        if not accepts_claims(program):
-            return snapshot
-        state = disarm(snapshot.state, keep_alarms=True)
-        state, position = run_overdue(program, target, state, snapshot.position, int(self.wall_s() * 1000), self.entropy)
-        return snapshot._replace(state=state, position=position)
+        now_ms = int(self.wall_s() * 1000)
+        state, reached = run_overdue(program, target, snapshot.state, snapshot.position, now_ms, self.entropy)
+        settled = snapshot._replace(state=state, advanced=reached.index - snapshot.position.index)
+        return _with_alarms_only(settled, NO_STATE)
 
     async def _renames(self, space: str, before: bytes, after: bytes) -> Renames:
         if (space, after) not in self._versions:  # new code may be deployed during a long run
@@ -249,11 +251,27 @@ class Restorer:
             for hash, size in files_of(snapshot.state).items():
                 with suppress(FileGone):  # this cluster or its archive may still have it
                     await self._copy_file(snapshot.origin, snapshot.source, target, hash, size)
-        order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "idempotency_key": self.entropy(IDENTITY_BYTES)}
-        order |= {"source": str(snapshot.source), "position": asdict(snapshot.position)}
-        order |= {"with_alarms": self.with_alarms, "dry_run": dry_run}
-        answer = await insist(self.admin, "RestoreDocument", document=target._asdict(), **order)
-        return None if dry_run else _position(answer)
+        order = {"document": target._asdict(), "source": str(snapshot.source), "position": asdict(snapshot.position)} | order
+        order |= {"code_hash": snapshot.code_hash, "state": snapshot.state, "omitted_work": sorted(snapshot.omitted)}
+        order |= {"with_alarms": self.with_alarms, "idempotency_key": self.entropy(IDENTITY_BYTES)}
+        if dry_run:
+            await self._fetch_plan(target, order)
+            return None
+
+        consent = self.consents.accepted.get(str(target), "")
+        try:
+            return _position(await insist(self.admin, "RestoreDocument", consent=consent, **order))
+        except ConsentRequired as error:
+            if error.applied is not Applied.NO or not (plan := await self._fetch_plan(target, order)).effects:
+                raise
+        raise ConsentRequired(refusal_of(plan))
+
+    async def _fetch_plan(self, target: DocumentId, order: dict[str, Any]) -> Plan:
+        """Make a dry run, and record its plan if that needs consent."""
+        plan = read_plan((await insist(self.admin, "RestoreDocument", dry_run=True, **order)).plan)
+        if plan.effects:
+            self.consents.wanted[str(target)] = plan
+        return plan
 
     async def _copy_file(self, origin: Admin, source: DocumentId, target: DocumentId, hash: str, size: int) -> None:
         """Upload a file of another cluster. The upload starts over if its shard's leader changes."""
@@ -281,13 +299,10 @@ def _has_other_alarms(current: Snapshot, snapshot: Snapshot) -> bool:
     return bool(failed) or alarms_in(snapshot.state) != alarms_in(current.state)
 
 
-def _is_same(alarm: StoredAlarm, other: StoredAlarm | None) -> bool:
-    """Whether two alarms are equal, apart from how far a repeating one has advanced."""
-    if other is None:
-        return False
-    if alarm.every:
-        alarm = replace(alarm, due=other.due)
-    return other == alarm
+def _with_alarms_only(snapshot: Snapshot, current: bytes) -> Snapshot:
+    """Remove the other pending work of a snapshot, and record the part that the current state lacks."""
+    omitted = snapshot.omitted | work_lacked(snapshot.state, current)
+    return snapshot._replace(state=disarm(snapshot.state, keep_alarms=True), omitted=omitted)
 
 
 def _preview(program: DocumentProgram, current: Snapshot, snapshot: Snapshot, kept: list[str]) -> Patch:

@@ -72,7 +72,10 @@ class RowOptions:
 
 
 async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOptions, report: Report) -> None:
-    """Import CSV or JSON into a deployed space. Raises CommandFailed or ClusterError."""
+    """Import CSV or JSON into a deployed space. Raises CommandFailed or ClusterError.
+
+    Once the report has accepted plans, only their documents are imported.
+    """
     sender = Principal.parse((await insist(admin, "ImportDocuments", space=space)).principal)
     versions = []  # newest first; there are several during a staged rollout
     for each in reversed(timeline_of(await insist(admin, "GetSpace", space=space))):
@@ -96,6 +99,8 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
                 key = ""
                 try:
                     key = source.key_of(row)
+                    if not batches.takes(key):
+                        continue
                     seen.add(key, row.line)
                     if source.header is not None and key.lower() in _TOTALS:
                         report.on_note(
@@ -104,7 +109,8 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
                     target = class_of(key)
                     document = target.document(DocumentId(space, key), source.values_of(row, target))
                 except RejectedError as error:
-                    report.refuse(row.line, key, error.message)
+                    if not report.consents.accepted:  # otherwise the first pass has reported the row
+                        report.refuse(row.line, key, error.message)
                 else:
                     await batches.add(row.line, document)
 

@@ -71,6 +71,6 @@ async def test_an_import_rolls_back_only_where_the_exported_space_did(wanted, ch
     monkeypatch.setattr("cluster.tools.transfer.deployments.restamp", AsyncMock(return_value=""))
     text = io.StringIO("".join(line_of(Code(code, bytes.fromhex(code))).decode() for code in (A, B, C)))
     space = StubSpace()
-    summary = Summary(Space(wanted, {}), set(), End(0, 0, 0))
+    summary = Summary("s", Space(wanted, {}), set(), End(0, 0, 0))
     await prepare_space(space.admin, "s", text, summary, Report(pytest.fail), dry_run=False)
     assert space.changes == changes

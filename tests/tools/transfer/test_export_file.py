@@ -21,7 +21,7 @@ def verified(lines):
 
 
 def test_an_intact_export_is_summarized():
-    assert verified(LINES) == Summary(SPACE, set(), End(0, 0, 2))
+    assert verified(LINES) == Summary("s", SPACE, set(), End(0, 0, 2))
 
 
 @pytest.mark.parametrize(
