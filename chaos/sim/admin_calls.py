@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -16,8 +16,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ClusterError, StorageError, Unavailable
 from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.session.operations import Operation, Reply
-from cluster.node.admin.context import AdminContext
-from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
+from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL, PLANNED
 from cluster.node.core.node_core import NodeCore
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.router.grpc.admin import from_dict, to_dict
@@ -61,7 +61,12 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         security=None,
     )
     context, request = cast(AdminContext, parts), to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
-    call = METHODS[method](context, request) if method in METHODS else METHODS_WITH_PRINCIPAL[method](context, request, CALLER)
+    if method in PLANNED:
+        call: Awaitable[Row] = (await PLANNED[method](context, request)).run(request["consent"])
+    elif method in METHODS:
+        call = METHODS[method](context, request)
+    else:
+        call = METHODS_WITH_PRINCIPAL[method](context, request, CALLER)
     return from_dict(getattr(admin_pb2, f"{method}Response"), await call)
 
 

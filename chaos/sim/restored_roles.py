@@ -21,6 +21,7 @@ from cluster.errors import ClusterError
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, Position
+from cluster.tools.transfer.calls import Consents
 from cluster.tools.transfer.restoring import Restorer, Snapshot, current_snapshot
 
 if TYPE_CHECKING:
@@ -81,12 +82,16 @@ class RestoredRoles(FinalPhase):
 
     async def _put_back(self, target: DocumentId, snapshot: Snapshot) -> Position:
         """Restore until it succeeds. The operator sets the clock for each attempt, because those of the nodes can jump."""
+        consents = Consents()
         while True:
             clock = partial(float, await self._shard_time_ms() / 1000)
-            restorer = Restorer(self._admin, "test", entropy=self._source.randbytes, with_alarms=True, wall_s=clock)
+            restorer = Restorer(
+                self._admin, "test", entropy=self._source.randbytes, with_alarms=True, consents=consents, wall_s=clock
+            )
             try:
                 position = (await restorer.put_back(target, snapshot)).position
             except ClusterError:
+                consents.accept(consents.wanted)
                 await asyncio.sleep(RETRY_S)
             else:
                 assert position is not None, "a real run has a position"

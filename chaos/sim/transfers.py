@@ -88,7 +88,7 @@ class Transfers(Observer):
                 raise Violation("transfers", f"{document} cannot be restored: {result.cause}")
 
         async def run(*, dry_run: bool) -> None:
-            restorer = Restorer(self._admin, "spoiled", dry_run=dry_run, entropy=self._source.randbytes)
+            restorer = Restorer(self._admin, "spoiled", dry_run=dry_run, entropy=self._source.randbytes, without_alarms=True)
             await restorer.put_back_all(list(snapshots), snapshot_of, report)
 
         await run(dry_run=True)
@@ -122,5 +122,10 @@ class Transfers(Observer):
 
     async def _import(self, space: str, export: str) -> list[Problem]:
         text, refused = io.StringIO(export), list[Problem]()
-        await import_export(self._admin, space, text, verify(text), Report(refused.append), entropy=self._source.randbytes)
-        return refused
+        report = Report(refused.append)
+        while True:
+            await import_export(self._admin, space, text, verify(text), report, entropy=self._source.randbytes)
+            if not report.consents.wanted:
+                return refused
+            report.consents.accepted.clear()
+            report.consents.accept(report.consents.wanted)  # their alarms are overdue

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from unittest.mock import patch
 
+from cluster.documents.state.values.blob import UPLOAD_DIGITS
 from cluster.documents.views.indexes import AffectedRange
 from cluster.foundation.session.operations import Kind
-from cluster.node.admin.spaces.transfer import UPLOAD_DIGITS
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.retention import history
 from cluster.shard.archive.names import PACKS

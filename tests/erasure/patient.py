@@ -2,7 +2,23 @@
 
 from datetime import timedelta
 
-from moot import Aggregate, Blob, Command, Document, Identity, Principal, Record, Refused, anyone, field, measure, on, read
+from moot import (
+    Aggregate,
+    Blob,
+    Command,
+    Document,
+    Identity,
+    Maybe,
+    Principal,
+    Record,
+    Refused,
+    Text,
+    anyone,
+    field,
+    measure,
+    on,
+    read,
+)
 
 
 class NotInvited(Refused):
@@ -23,6 +39,24 @@ class Patient(Document):
     entry: Entry | None = field.private(None)
     scan: Blob | None = field.private(None)
     emails: dict[Principal, str] = field.private()
+    letter: Text = field.private()
+
+    @on.construct
+    def admit(self, ctx: Command, objection: str = "") -> None:
+        if objection:
+            raise NotInvited()
+
+    @on.message
+    def type(self, ctx: Command, text: str) -> None:
+        self.letter.splice(0, 0, text)
+
+    @on.message
+    def consult(self, ctx: Command, doctor: Principal, question: str, guess: str) -> None:
+        ctx.start(self.await_opinion, doctor, question, guess)
+
+    async def await_opinion(self, ctx: Command, doctor: Principal, question: str, guess: str) -> None:
+        opinion: Maybe[str] = await ctx.ask(doctor, question, within=timedelta(days=365))
+        self.notes[guess] = opinion.value_or("")
 
     @on.message
     def note(self, ctx: Command, name: str, text: str) -> str:
@@ -55,6 +89,8 @@ class Patient(Document):
     def forget(self, ctx: Command) -> None:
         self.notes.clear()
         self.emails.clear()
+        self.letter.splice(0, len(self.letter), "")
+        ctx.cancel(self.await_opinion)
         self.entry = None
         self.scan = None
 

@@ -30,9 +30,10 @@ class Subject:
     """A document with the words that were planted in it.
 
     fate: whether and how it was erased.
+    is_created: if false, the document has only a refused creation.
     """
 
-    def __init__(self, random, world, space):
+    def __init__(self, random, world, space, *, is_created=True):
         self._random = random
         self._world = world
         self.space = space
@@ -43,7 +44,11 @@ class Subject:
         key.add_digests(f"{space}/{self.key}".encode())
         key.add_digests(f"{space}\0{self.key}".encode())
         key.add_form("marker", hash_of(world.cluster_id.hex(), DocumentId(space, self.key)))
-        self._call(Kind.CREATE)
+        self.is_created = is_created
+        if not is_created or random.random() < 0.5:
+            self.refuse_creation()
+        if is_created:
+            self._call(Kind.CREATE)
 
     def _draw(self, use):
         self.words.append(Word.draw(self._random, use))
@@ -65,7 +70,25 @@ class Subject:
 
     @property
     def plantings(self):
-        return [self.write_field, self.write_index, self.attach_file, self.fail_alarm, self.identify, self.refuse_stranger]
+        if not self.is_created:
+            return [self.refuse_creation]
+        writes = [self.write_field, self.write_index, self.edit_text, self.attach_file, self.repair]
+        return [*writes, self.start_flow, self.fail_alarm, self.identify, self.refuse_stranger]
+
+    def refuse_creation(self):
+        payload = {"objection": self._draw("refused argument").text}
+        self._call(Kind.CREATE, "", payload, principal=self._draw_principal("refused creator"), refused="HANDLER_REFUSED")
+
+    def edit_text(self):
+        self._call(Kind.SEND, "type", {"text": self._draw("text").text})
+
+    def repair(self):
+        patch = [{"op": "add", "path": "/notes/patched", "value": self._draw("patch").text}]
+        self._call(Kind.REPAIR, "", {"patch": patch, "reason": self._draw("repair's reason").text})
+
+    def start_flow(self):
+        payload = {"question": self._draw("ask").text, "guess": self._draw("flow variable").text}
+        self._call(Kind.SEND, "consult", payload | {"doctor": self._draw_principal("asked principal")})
 
     def write_field(self):
         """The text is also the response, which the document stores for retries."""
@@ -107,7 +130,7 @@ class Subject:
     # -- erasing -----------------------------------------------------------------------------------------------------
 
     def erase(self):
-        if self._random.random() < 0.3:
+        if self.is_created and self._random.random() < 0.3:
             self._call(Kind.DELETE)
         self._call(Kind.ERASE, "", {"reason": self._draw("reason").text})
         self.fate = Fate.ERASED

@@ -168,16 +168,19 @@ def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, folder, monk
             client.deploy(space, BUNDLE)
         subjects = [Subject(random, world, space) for space in ("patients", "patients", "patients", "visitors")]
         kept, erased, edited, visitor = subjects
+        subjects.append(refused := Subject(random, world, "patients", is_created=False))
         plantings = [step for each in subjects for step in each.plantings]
         shuffle_and_run(random, world, plantings, random.sample([*BRIEF_EVENTS, pass_a_day], 3))
         check_search_of_logs(world, kept)
 
         planted_ms = world.wall_ms
         world.run(100)
-        erasures = [erased.erase, edited.erase_history, visitor.delete_space]
+        erasures = [erased.erase, edited.erase_history, visitor.delete_space, refused.erase]
         shuffle_and_run(random, world, erasures, random.sample(BRIEF_EVENTS, 2))
 
-        at_ms, gone = random.choice([(math.inf, subjects), (planted_ms, [erased, edited])])  # an earlier time has the space
+        at_ms, gone = random.choice(
+            [(math.inf, subjects), (planted_ms, [erased, edited, refused])]
+        )  # an earlier time has the space
         with closing(world.restored(folder / "restored", at_ms)) as restored:
             check_restored(restored, gone)
             check_printed_dates(restored, kept, gone)

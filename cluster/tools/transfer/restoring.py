@@ -18,7 +18,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.execution.copied_state import NO_STATE, alarms_in, alarms_lacked, disarm, work_lacked
+from cluster.documents.execution.copied_state import NO_STATE, alarms_in, alarms_lacked, check_alarms, disarm, work_lacked
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.execution.unattended import ALARM
@@ -226,6 +226,7 @@ class Restorer:
 
         # In the cluster, viewers would see the state before its overdue alarms fire, and those would repeat their messages.
         program = await self._program(snapshot)
+        check_alarms(program, snapshot.state)
         now_ms = int(self.wall_s() * 1000)
         state, reached = run_overdue(program, target, snapshot.state, snapshot.position, now_ms, self.entropy)
         settled = snapshot._replace(state=state, advanced=reached.index - snapshot.position.index)

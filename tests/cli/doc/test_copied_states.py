@@ -115,7 +115,12 @@ def test_going_back_leaves_alarms_behind_and_a_dry_run_says_what_would_change(cl
 
 @pytest.mark.parametrize(
     ("options", "warnings"),
-    [("--at 2", [LEFT_BEHIND]), ("--at 2 --as ann@acme", [LEFT_BEHIND]), ("--at 1", []), ("--at 2 --with-alarms", [])],
+    [
+        ("--at 2 --without-alarms", [LEFT_BEHIND]),
+        ("--at 2 --as ann@acme --without-alarms", [LEFT_BEHIND]),
+        ("--at 1", []),
+        ("--at 2 --with-alarms", []),
+    ],
 )
 def test_a_fork_warns_of_the_alarms_that_it_lacks(cluster, history, options, warnings):
     (cluster.folder / "timer.json").write_text(json.dumps(history))
@@ -125,12 +130,11 @@ def test_a_fork_warns_of_the_alarms_that_it_lacks(cluster, history, options, war
     assert rows_in(done.out) == ["timer/b begins at 1.7 as timer/document was", *warnings], done.err
 
 
-def test_a_view_is_not_forked_without_the_alarms_that_may_end_its_roles(cluster):
-    history = history_of(TIMER + IDENTIFY, cluster.folder)
+def test_a_view_is_not_forked_without_the_alarms_that_may_end_access(cluster, history):
     (cluster.folder / "timer.json").write_text(json.dumps(history))
     done = cluster.moot("doc fork timer.json --to timer/b --at 2 --as ann@acme")
     assert (done.code, cluster.asked("RestoreDocument")) == (Exit.USAGE, [])
-    assert "may end the roles that @on.identify granted" in done.err
+    assert "may end someone's access" in done.err
     assert "--without-alarms" in done.err
 
 

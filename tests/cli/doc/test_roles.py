@@ -202,14 +202,16 @@ async def test_why_explains_a_refused_creation(tmp_path):
         await check_replay(node, "tickets/u")
 
 
-@pytest.mark.parametrize("options", ["", "--history"])
-async def test_a_refused_creation_is_erased_with_the_document(tmp_path, options):
+@pytest.mark.parametrize(("options", "is_created"), [("", True), ("--history", True), ("", False)])
+async def test_a_refused_creation_is_listed_and_erased(tmp_path, options, is_created):
     async with help_desk(tmp_path) as (node, _):
         with pytest.raises(HandlerRefused):
             await node.stranger.create("tickets", "u", {"org": "north", "text": "Hi"})
         erase = f"doc erase tickets/u --reason test {options}"
-        assert "create it first" in (await node.moot(erase)).err
-        await node.member.create("tickets", "u", {"org": "north", "text": "Hi"})
+        (remains,) = (await node.json("doc list tickets --remains"))["documents"]
+        assert (remains["document"], remains["status"]) == ("tickets/u", "refused")
+        if is_created:
+            await node.member.create("tickets", "u", {"org": "north", "text": "Hi"})
         refusals = {"document": {"space": "tickets", "key": "u"}, "before_creation": True}
         assert [row.sender for row in (await node.member.admin("ReadHistory", **refusals)).commands] == ["eve@rival"]
         await node.json(erase)
@@ -277,9 +279,10 @@ async def test_a_copied_state_brings_no_verdict(tmp_path):
 
         await node.member.send("tickets", "t", "move", {"org": "south"})
         assert not await is_admitted(agent, "t")
-        await node.json("doc repair tickets/t --back-to 2 --reason test")
+        assert "access follows other documents again" in (await node.moot("doc repair tickets/t --back-to 2 --reason test")).err
+        await node.json("doc repair tickets/t --back-to 2 --reason test --force")
         assert await is_admitted(agent, "t")
-        await node.json("doc repair tickets/t --back-to 1.4 --reason test")
+        await node.json("doc repair tickets/t --back-to 1.4 --reason test --force")
         assert not await is_admitted(agent, "t")
         for document in ("tickets/t", "tickets/fork", "copies/t"):
             await check_replay(node, document)

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
+from chaos.sim.admin_calls import call_admin
 from cluster.documents.deploy import bundle
 from cluster.errors import InvalidRequest, UnknownSpace
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId
-from cluster.node.admin.spaces.documents import fork_document
-from cluster.node.system_document import SystemDocumentClient
+from cluster.router.grpc.admin import to_dict
 from cluster.shard.model.document import decode_record
-from tests.node.admin.full_requests import full_request
 from tests.node.core.files.album import ALBUM, SOURCE, opened
 from tests.node.core.world import Client
 
@@ -24,13 +23,11 @@ async def fork(client: Client, space: str, code: bytes, state: bytes = b"") -> A
     async def ask(operation: Operation, timeout_ms: float) -> Reply:
         client.world.reconnect()
         client.world.run(2_000)
-        more = {"space": operation.space, "principal": operation.principal}
-        return client.insist(Kind(operation.kind), operation.key, "", operation.payload, **more)
+        client.submit_all(operation := replace(operation, id=client.operation(Kind.READ, "copy").id))
+        return client.reply_to(operation.id)
 
-    core = client.node.core
-    context: Any = SimpleNamespace(core=core, ask=ask, system_document=SystemDocumentClient(core, ask))
-    request = full_request("ForkDocument", document={"space": space, "key": "copy"}, position={"epoch": 1, "index": 1})
-    return await fork_document(context, request | {"source": "album/wall", "code_hash": code, "state": state}, "ann@moot")
+    request = {"document": {"space": space, "key": "copy"}, "source": "album/wall", "position": {"epoch": 1, "index": 1}}
+    return to_dict(await call_admin(client.node.core, ask, None, "ForkDocument", code_hash=code, state=state, **request))
 
 
 async def test_a_node_unaware_of_a_deployment_checks_before_rejecting() -> None:

@@ -143,3 +143,12 @@ def test_a_document_that_never_existed_cannot_be_erased() -> None:
     parts = Parts()
     assert reason(parts.apply(erase(parts))[0]) == "UNKNOWN_DOCUMENT"
     assert stored(parts) == b""
+
+
+@pytest.mark.parametrize("semantics", [8, 9])
+def test_refused_creations_are_erased_from_log_version_9_on(semantics: int) -> None:
+    parts = Parts()
+    live = parts.cache.get("tally", "a")
+    live.index = 1  # as a refused creation leaves it
+    parts.commit([erase(parts)], ReadyBuilder(), semantics=semantics)
+    assert bool(live.erased_ms) == (semantics == 9)

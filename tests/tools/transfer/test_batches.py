@@ -18,7 +18,7 @@ TIMEOUT_S = COMMAND_TIMEOUT_MS / 1000
 def run_import(count, respond):
     report = Report(pytest.fail)
 
-    async def admin(method, space, documents):
+    async def admin(method, space, documents, source_space):
         return ImportDocumentsResponse(results=await respond([each["key"] for each in documents]))
 
     async def add_all():

@@ -91,7 +91,11 @@ class Cluster:
 
     async def take(self, records: list[Any]) -> Cluster:
         text = io.StringIO("\n".join(map(json.dumps, records)))
-        await import_export(self.admin, "job", text, verify(text), Report(self.problems.append))
+        report = Report(self.problems.append)
+        await import_export(self.admin, "job", text, verify(text), report)
+        if report.consents.wanted:
+            report.consents.accept(report.consents.wanted)
+            await import_export(self.admin, "job", text, verify(text), report)
         return self
 
 

@@ -18,6 +18,7 @@ from cluster.ids import DocumentId
 from cluster.replay.verify import replay
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer import overdue_alarms
+from cluster.tools.transfer.calls import Consents
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
 from tests.stored_bundles import lift_suspension, stored
 
@@ -139,7 +140,7 @@ async def test_the_alarms_that_are_left_behind_are_counted(timer, target, left):
     timer.wait(2_000)
     pending = alarms_in((await timer.snapshot()).state)
 
-    assert (await timer.put_back(target, snapshot)).alarms_left == left
+    assert (await timer.put_back(target, snapshot, without_alarms=True)).alarms_left == left
     assert alarms_in((await timer.snapshot(target)).state) == (pending if target == A else {})
 
 
@@ -153,8 +154,11 @@ async def test_restored_alarms_replace_all_but_those_of_flows(timer, target, own
     await timer.send("set", word="later", ms=1_000)
     await timer.send("nap", word="later flow", ms=9_000)
 
-    assert (await timer.put_back(target, snapshot, with_alarms=True, dry_run=True)).alarms_left == 0
-    await timer.put_back(target, snapshot, with_alarms=True)
+    consents = Consents()
+    assert (await timer.put_back(target, snapshot, with_alarms=True, dry_run=True, consents=consents)).alarms_left == 0
+    assert "a flow at sleep.sleep" in consents.wanted[str(target)].effects[0].text
+    consents.accept([str(target)])
+    await timer.put_back(target, snapshot, with_alarms=True, consents=consents)
     timer.wait(MINUTE_MS)
     assert (await timer.view(target))["rung"] == ["overdue", "pending", *own]
     assert timer.replays(target)
@@ -211,7 +215,7 @@ async def test_an_alarm_is_not_restored_without_its_handler(timer):
     await timer.view()
     with pytest.raises(InvalidRequest, match="lacks the handlers of the state's alarms: ring"):
         await timer.put_back(A, snapshot, with_alarms=True)
-    assert (await timer.put_back(A, snapshot)).alarms_left == 1
+    assert (await timer.put_back(A, snapshot, without_alarms=True)).alarms_left == 1
 
 
 @each_target
@@ -297,7 +301,7 @@ async def test_a_state_is_rejected_if_an_overdue_alarm_fails(team, target):
     await team.send("set", word="bug", ms=1_000)
     snapshot = await team.snapshot()
     team.wait(2_000)
-    with pytest.raises(InvalidRequest, match=r"(?s)may leave an expired role.*AssertionError"):
+    with pytest.raises(InvalidRequest, match=r"(?s)may leave expired access.*AssertionError"):
         await team.put_back(target, snapshot, with_alarms=True)
 
 
@@ -395,5 +399,5 @@ async def test_a_lost_file_of_the_current_state_does_not_prevent_its_replacement
     timer.deploy(TIMER + "# changed\n")
     timer.wait(2)
     with nullcontext() if isinstance(error, FileGone) else pytest.raises(InvalidRequest, match="no"):
-        await Restorer(failing_admin, "test").put_back(A, snapshot)
+        await Restorer(failing_admin, "test", without_alarms=True).put_back(A, snapshot)
     assert await timer.view() == {"rung": [] if isinstance(error, FileGone) else ["damage"]}

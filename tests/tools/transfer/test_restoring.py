@@ -200,7 +200,8 @@ async def test_every_command_reports_alarms_and_restores_them_on_request(tmp_pat
         for words, target in PATHS.items():
             words = words.format(index=index, time=time, past=past.live.local.data_path(past.live.nodes[0]))
             await here.client.send("s", "a", "wipe")
-            result = (await here.moot(words.replace("--to s/fork", "--to s/bare").replace(" copy ", " bare "))).json
+            bare = words.replace("--to s/fork", "--to s/bare").replace(" copy ", " bare ")
+            result = (await here.moot(f"{bare} --without-alarms")).json
             rows = result["documents"] if "space restore" in words else [result]
             assert sum(row["alarms_left"] for row in rows) == 1, words
             await here.moot(f"{words} --with-alarms")
@@ -273,7 +274,11 @@ async def test_a_bad_deployment_is_undone_for_many_documents_and_the_run_resumes
             log.write('{"document": "s/b", "outc')
         assert await outcomes("--log log") == {"b": "restored", "idle": "unchanged", "new": "skipped"}
         assert await outcomes("--log log") == {}
-        assert await outcomes("--key gone --dry-run") == await outcomes("--key gone") == {"gone": "created"}
+        gone = f"space restore s --at {time} --reason r --key gone"
+        plan = (await here.moot(f"{gone} --dry-run")).json["plan"]
+        assert plan["effects"] == [{"kind": "deleted", "text": "s/gone: a deleted document is created again"}]
+        assert (await here.moot(f"{gone} --force", Exit.NO)).json["plan"] == plan
+        assert await outcomes(f"--key gone --consent {plan['digest']}") == {"gone": "created"}
         for key in ("a1", "a2", "b", "gone"):
             view = (await client.read("s", key)).value
             assert (view["body"], view["pages"]) == (key, ["later"] if key == "a2" else [])

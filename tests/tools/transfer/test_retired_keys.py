@@ -110,7 +110,9 @@ async def test_the_history_of_an_imported_key_replays_also_after_it_is_used_agai
     assert replay(target.node.history(document)).differences == []
     successor = Cluster("Team")
     assert successor.call(Kind.CREATE, "deleted") == ""
-    await target.take(await successor.export())
+    await target.take(export := await successor.export())
+    target.report.consents.accept(["teams/deleted"])
+    await target.take(export)
     assert target.call(Kind.READ, "deleted") == ""
     assert replay(target.node.history(document)).differences == []
 

@@ -110,7 +110,8 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
         state |= {"-outbox": {"#1.9": message}}
         (tmp_path / "late.jsonl").write_text("\n".join(map(json.dumps, records)))
         assert await imported("copy", "late.jsonl") == (0, 2, [line]), "a different document is not replaced"
-        assert await imported("late", "late.jsonl") == (3, 0, [])
+        assert await imported("late", "late.jsonl") == (2, 0, [line]), "an overdue alarm needs consent"
+        assert await imported("late", "late.jsonl", "--with-alarms") == (1, 2, [])
 
         async def settled() -> bool:
             errors: Any = await client.admin("ListSpaceErrors", space="late")

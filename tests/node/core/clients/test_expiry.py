@@ -12,7 +12,7 @@ import pytest
 from chaos.checkers.endings import PERIOD_MS, SPACE
 from chaos.sim.endings import SOURCE
 from cluster.documents.deploy.bundle import from_path
-from cluster.foundation.session.operations import Kind
+from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.node.core.config import CoreConfig
 from cluster.shard.log_size import OUTLINE_MARKS
@@ -98,6 +98,17 @@ def test_a_group_member_without_credit_keeps_its_document(disturb: Callable[[Wor
     assert client.deltas[-1].index < last
     client.node.core.clients.streams.grant(client.number, watch, 10_000)
     world.run_until(lambda: client.deltas[-1].index == last)
+
+
+def test_reads_that_a_follower_serves_keep_their_document_although_it_is_evicted() -> None:
+    world, client = started()
+    client.result(Kind.CREATE, "room", space=SPACE)
+    for _ in range(3):
+        world.run(0.6 * PERIOD_MS)
+        for cache in caches(world):
+            cache.discard()
+        client.result(Kind.READ, "room", consistency=Consistency.ANY, space=SPACE)
+    assert_ends_after_a_period(world, client)
 
 
 @pytest.mark.parametrize("leader_survives", [False, True])
