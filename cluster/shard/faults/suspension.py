@@ -77,17 +77,16 @@ def refusal(
     principal: the caller, or empty for the leader's own commands.
     channel: the name of the message, or None if the operation may call any handler.
     """
-    if live.overdue_ms and principal and live.is_catching_up():
-        return importing_error()
     is_old = metadata.suspends(live.program)
     has_links = live.instance is not None and live.instance.links is not None
-    if not (is_old or has_links or live.upgrade_failed or live.frozen) and (live.id.space, live.code_hash) in metadata.standing:
+    is_unusual = is_old or has_links or live.upgrade_failed or live.frozen or live.overdue_ms
+    if not is_unusual and (live.id.space, live.code_hash) in metadata.standing:
         return None  # nearly every write ends here
 
     try:
         is_suspended = is_old or _is_refused(_changed_outlets(live, metadata, programs), live, channel)
         if not is_suspended and not _has_exposed_links(live, metadata, programs):
-            return None
+            return importing_error() if principal and live.is_catching_up() else None
     except CodeMissing:
         return upgrading_error()
 
