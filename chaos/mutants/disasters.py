@@ -13,6 +13,7 @@ from cluster.errors import ApplyHalted
 from cluster.ids import LogIndex, NodeId
 from cluster.node.core.archiving.archiver import Archiver
 from cluster.node.core.archiving.audit import Auditor
+from cluster.node.core.archiving.confirmations import Confirmations
 from cluster.node.core.archiving.scrub import Scrubber
 from cluster.node.restore.catalog import catalog
 from cluster.shard.apply.applier import Applier
@@ -92,6 +93,16 @@ def new_archive_counts_as_complete(patch: Patch) -> None:
 
     patch.set(Archiver, "_start_over", start_over)
     _audit_nothing(patch)
+
+
+@mutant("an erasure is confirmed before it is archived", episode("lost-after-confirmed-erasure"), checker="archives")
+def erasure_confirmed_early(patch: Patch) -> None:
+    patch.set(Archiver, "has_entry", lambda *_: True)
+
+
+@mutant("a base makes an erasure in a gap count as archived", episode("unconfirmed-erasure-in-gap"), checker="archives")
+def erasure_in_gap_confirmed(patch: Patch) -> None:
+    patch.set(Confirmations, "on_gap", lambda *_: None)
 
 
 @mutant("a second recovery reuses the safety copy of the first", episode("source-lost-after-recovery"), checker="safety_copies")

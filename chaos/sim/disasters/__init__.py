@@ -19,6 +19,7 @@ ancestor_episodes.py   episodes in which a plan compares a position in a child's
 archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more
 cold_episodes.py       episodes in which a restore replays commands that were logged around an offload
+confirmation_episodes.py  episodes in which an operator relies on the confirmation of an erasure
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
 diagnosis_episodes.py  episodes that test the claims and remedies of `moot status`
 election_episodes.py   episodes in which voters could elect a leader beside a recovered shard

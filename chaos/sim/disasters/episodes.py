@@ -17,6 +17,7 @@ from chaos.sim.disasters import (
     archive_episodes,
     base_episodes,
     cold_episodes,
+    confirmation_episodes,
     copy_episodes,
     diagnosis_episodes,
     election_episodes,
@@ -755,6 +756,8 @@ _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_of_un
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.child_archived_after_recovery)
 _episode(nodes=6, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.stale_range_beside_gap)
 _episode(archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.erasure_before_orphan)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(confirmation_episodes.lost_after_confirmed_erasure)
+_episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=10_000.0)(confirmation_episodes.unconfirmed_erasure_in_gap)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_shipped_again)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_after_restart)
 _episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_before_fork)

@@ -43,6 +43,8 @@ IN_CI = (
     "route-to-lost-child",
     "expired-erasure-shipped-again",
     "later-erasure-before-fork",
+    "lost-after-confirmed-erasure",
+    "unconfirmed-erasure-in-gap",
     "archive-replaced",
     "refill-during-upload",
     "rewind-during-base",
