@@ -125,7 +125,7 @@ async def test_the_key_goes_unless_only_the_history_is_erased(history: bool) -> 
     async def ask(operation: Operation, timeout_ms: float) -> Reply:
         return Reply(operation.id)
 
-    context = Mock(ask=ask, archive_days=None, core=Mock(archiver=None))
+    context = Mock(ask=ask, archive_days=None, core=Mock(archiver=None), wall_ms=int)
     erased = await documents.erase_document(context, {"document": DOCUMENT, "history": history, "reason": ""}, "root@acme")
     assert ("key_clear_ms" in erased) is not history
 
