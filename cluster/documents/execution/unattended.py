@@ -29,8 +29,7 @@ from msgspec.structs import replace
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.handlers.context import Command
-from cluster.documents.handlers.flows.retained_answers import is_ask
-from cluster.documents.handlers.outbox import DeliveryResult, Sent
+from cluster.documents.handlers.outbox import MADE_ID, DeliveryResult, Sent
 from cluster.documents.runtime import LOST, SENT_CHANNEL, Call, Code, Invocation, Settings, Withdrawals
 from cluster.documents.state.values.blob import uploads_in
 from cluster.errors import InvalidRequest
@@ -122,7 +121,7 @@ def is_withdrawn(call: Call, index: int, withdrawals: Withdrawals) -> bool:
         return is_named or is_replaced or call.channel in withdrawals.handlers
     # The `then` handler of a message runs even if the message is cancelled.
     if call.kind == ANSWER:
-        return is_ask(call.cause) and (is_named or call.channel in withdrawals.handlers)
+        return not call.cause.startswith(MADE_ID) and (is_named or call.channel in withdrawals.handlers)
     if call.kind in (MESSAGE, UNKNOWN):
         return is_named and (not call.then or _resumes_flow(call.then))
     return False
