@@ -88,8 +88,12 @@ async def test_commands_are_archived_without_blocking_and_can_be_restored(tmp_pa
         )
         assert (await asyncio.to_thread(called, *restored, cwd=tmp_path)).json["missing"] == []
         live.local.start(first)
-        async with live.client(first, principal=NODE_OPERATOR) as client:
-            assert "4711" in str(await client.read("ledger", "a"))
+        async with live.client(first, principal=NODE_OPERATOR) as operator, live.client(first) as client:
+            early = asyncio.ensure_future(client.read("ledger", "a"))
+            assert "4711" in str(await operator.read("ledger", "a"))
+            assert not early.done(), "users wait for the release"
+            await operator.admin("ReleaseAlarms", per_second=100)
+            assert "4711" in str(await early)
             assert (await client.document("album", "wall").blob(film)).data == FILM, "it comes when somebody reads it"
         store = ObjectStore(str(folder), cluster, keys=ArchiveKeys.load(str(key_file)))
         assert len(store.names(FILES)) == 1, "one node has stored it, and once"
