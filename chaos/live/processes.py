@@ -21,12 +21,12 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.errors import ClusterError, CodeMissing
 from cluster.foundation.command_errors import CommandFailed
 from cluster.foundation.config import SHARDS_DEFAULT
-from cluster.foundation.consent import consenting
 from cluster.foundation.session.client_events import Settings
 from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, describe_exit, last_words
 from cluster.tools.local.routers import wait_for_router
 from cluster.tools.rpc.calls import NodeRoute, ask_one
+from cluster.tools.rpc.consent import consenting
 from cluster.tools.status.readiness import is_healthy
 from cluster.v1 import admin_pb2
 

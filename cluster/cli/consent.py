@@ -22,6 +22,7 @@ from cluster.router.auth.roles import PLANNED_FIELDS
 FLAGS: Final = {
     EffectKind.FIELDS: "--drop-fields",
     EffectKind.HISTORY: "--drop-history",
+    EffectKind.EXPIRY: "--expire-sooner",
     EffectKind.DATA: "--yes",
     EffectKind.ACCESS: "--force",
     EffectKind.BREAKAGE: "--force",
@@ -38,15 +39,15 @@ Digest = Annotated[
     str, typer.Option("--consent", help="Accept exactly the plan with this digest, which a refusal prints.", metavar="DIGEST")
 ]
 DropHistory = Annotated[bool, typer.Option("--drop-history", help="Accept a shorter history_days, which deletes old commands.")]
+ExpireSooner = Annotated[bool, typer.Option("--expire-sooner", help="Accept code with a new or shorter delete_after.")]
 
 
 @dataclass(frozen=True, slots=True)
 class Consent:
-    """What the options of a command accept, and how the command asks for the rest.
+    """What the options of a command accept, and how the command asks for the rest. Each flag in `FLAGS` has a field.
 
     question: the prompt.
     digest: the value of --consent.
-    drop_fields, drop_history, force, yes, recreate, recreate_erased, with_alarms, cancel_pending: the flags in `FLAGS`.
     keep_fields: whether to refuse a loss of fields without asking.
     phrase: what the user must type in place of `y`.
     """
@@ -55,6 +56,7 @@ class Consent:
     digest: str = ""
     drop_fields: bool = False
     drop_history: bool = False
+    expire_sooner: bool = False
     force: bool = False
     yes: bool = False
     recreate: bool = False
@@ -66,15 +68,8 @@ class Consent:
 
     def missing_flags(self, effects: Iterable[Effect]) -> list[str]:
         """Return the flags that these effects need and the user has not passed."""
-        given = {
-            "--drop-fields": self.drop_fields,
-            "--drop-history": self.drop_history,
-            "--force": self.force,
-            "--yes": self.yes,
-            "--cancel-pending": self.cancel_pending,
-        }
-        given |= {"--recreate": self.recreate, "--recreate-erased": self.recreate_erased, "--with-alarms": self.with_alarms}
-        return sorted({FLAGS[each.kind] for each in effects if not given[FLAGS[each.kind]]})
+        needed = {FLAGS[each.kind] for each in effects}
+        return sorted(flag for flag in needed if not getattr(self, flag.removeprefix("--").replace("-", "_")))
 
 
 def ask_with_consent(cluster: Cluster, method: str, consent: Consent, /, **fields: Any) -> Any:
@@ -93,7 +88,8 @@ def ask_with_consent(cluster: Cluster, method: str, consent: Consent, /, **field
 def fetch_plan(cluster: Cluster, method: str, /, **fields: Any) -> Plan:
     """Return the plan of an admin call, without making the call. Raises the errors that the call would raise."""
     request = plan_request(method, **fields)
-    return read_plan(cluster.call(lambda client: client.admin("GetPlan", **request), call_timeout_ms=PLAN_TIMEOUT_MS).plan)
+    answer: Any = cluster.call(lambda client: client.admin("GetPlan", **request), call_timeout_ms=PLAN_TIMEOUT_MS)
+    return read_plan(answer.plan)
 
 
 def plan_request(method: str, /, **fields: Any) -> dict[str, Any]:

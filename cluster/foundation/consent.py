@@ -7,7 +7,7 @@ has therefore consented to this plan and to no other.
 from __future__ import annotations
 
 import enum
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
@@ -27,6 +27,8 @@ class EffectKind(enum.StrEnum):
     """Documents lose the values of fields."""
     HISTORY = "history"
     """Documents lose old commands."""
+    EXPIRY = "expiry"
+    """Idle documents are deleted sooner."""
     DATA = "data"
     """Documents or copies are deleted."""
     ACCESS = "access"
@@ -89,11 +91,3 @@ def effects_of(kind: EffectKind, texts: Iterable[str]) -> list[Effect]:
 def read_plan(message: Any) -> Plan:
     """Convert an OperationPlan message."""
     return Plan(message.digest, tuple(Effect(EffectKind(each.kind), each.text) for each in message.effects))
-
-
-async def consenting(admin: Callable[..., Awaitable[Any]], method: str, **fields: Any) -> Any:
-    """Make an admin call, and consent to whatever its plan is. The caller must know that there is nothing to lose."""
-    try:
-        return await admin(method, **fields)
-    except ConsentRequired as error:
-        return await admin(method, **fields | {"consent": error.details["digest"]})

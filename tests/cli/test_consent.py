@@ -2,10 +2,10 @@
 
 import pytest
 
-from cluster.cli.consent import FLAGS, combined
+from cluster.cli.consent import FLAGS, Consent, combined
 from cluster.errors import ConsentRequired, RejectedError
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.consent import NO_CHANGE, EffectKind, read_plan
+from cluster.foundation.consent import NO_CHANGE, Effect, EffectKind, read_plan
 from cluster.v1 import admin_pb2
 from tests.cli.plans import answering, planned
 from tests.cli.stub_cluster import StubCluster
@@ -22,7 +22,7 @@ def cluster(monkeypatch, tmp_path):
 
 
 def test_every_kind_has_a_flag():
-    assert set(FLAGS) == set(EffectKind)
+    assert Consent("").missing_flags(Effect(kind, "") for kind in EffectKind) == sorted(set(FLAGS.values()))
 
 
 @pytest.mark.parametrize(

@@ -25,10 +25,10 @@ from cluster.client import Client, connect
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import is_loaded
 from cluster.errors import ClusterError
-from cluster.foundation.consent import consenting
 from cluster.node.node import Node
 from cluster.node.watchdogs import gc_schedule
 from cluster.shard.model.code import program_cache
+from cluster.tools.rpc.consent import consenting
 from tests.leaks.cycles import dead_cycles, free_retired, names_of
 from tests.node.membership.founding import a_cluster, comes, prepared
 

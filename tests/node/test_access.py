@@ -14,12 +14,12 @@ import pytest
 
 from cluster.client import Client, connect
 from cluster.errors import ConsentRequired, InvalidBundle, InvalidRequest, InvalidSetting, PermissionDenied, Unauthenticated
-from cluster.foundation.consent import consenting
 from cluster.foundation.security.invitation import Invitation
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
 from cluster.node.membership.data_directory import SECRETS
 from cluster.tools.local.examples import example
+from cluster.tools.rpc.consent import consenting
 from tests.node.membership.founding import a_cluster
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_source
-from cluster.foundation.consent import consenting
+from cluster.tools.rpc.consent import consenting
 from tests.node.membership.founding import a_cluster
 
 SOURCE = """

@@ -9,7 +9,7 @@ import pytest
 from chaos.live.processes import until
 from cluster.documents.stored_formats.rules import PORTABILITY
 from cluster.errors import PermissionDenied
-from cluster.foundation.consent import consenting
+from cluster.tools.rpc.consent import consenting
 from tests.end_to_end.clusters import moot_prints, run_moot
 from tests.upgrade.record import WITHOUT_FLOWS, samples_of
 

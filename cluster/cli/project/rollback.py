@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.consent import Digest, fetch_plan, obtain_consent
+from cluster.cli.consent import Digest, ExpireSooner, fetch_plan, obtain_consent
 from cluster.cli.output import changing, failure_of, if_json, note, say
 from cluster.cli.project.deploy import HERE
 from cluster.cli.project.deploy_scope import select_classes
@@ -28,6 +28,7 @@ def rollback(
     drop_fields: DropFields = None,
     cancel_pending: CancelPending = None,
     force: Force = False,
+    expire_sooner: ExpireSooner = False,
     digest: Digest = "",
 ) -> None:
     """Roll back the spaces that the last `moot deploy` of a project has changed.
@@ -56,7 +57,8 @@ def rollback(
     for space in last.withdrawn:
         say(f"{space} is already rolled back")
     question = f"Roll back {', '.join(plans)}?"
-    obtain_consent([NO_CHANGE, *plans.values()], consent_to_rollback(question, digest, drop_fields, cancel_pending, force))
+    consent = consent_to_rollback(question, digest, drop_fields, cancel_pending, force, expire_sooner)
+    obtain_consent([NO_CHANGE, *plans.values()], consent)
 
     rows: dict[str, dict[str, Any]] = {}
     for space, plan in plans.items():

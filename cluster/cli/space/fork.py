@@ -40,12 +40,12 @@ from cluster.errors import (
 )
 from cluster.foundation.access import NODE_OPERATOR
 from cluster.foundation.command_errors import Exit, Refused
-from cluster.foundation.consent import consenting
 from cluster.foundation.humanize import counted
 from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.tools.local.connections import NamedCluster, access_to_node
+from cluster.tools.rpc.consent import consenting
 from cluster.tools.transfer.calls import Admin, Consents, Problem, Report
 from cluster.tools.transfer.deployments import restamp
 from cluster.tools.transfer.importing import copy_retired_keys

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.cluster_calls import Cluster
-from cluster.cli.consent import PLAN_TIMEOUT_MS, Consent, Digest, fetch_plan, obtain_consent
+from cluster.cli.consent import PLAN_TIMEOUT_MS, Consent, Digest, ExpireSooner, fetch_plan, obtain_consent
 from cluster.cli.output import changing, if_json, say, styled, suggest
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.foundation.consent import Plan
@@ -42,6 +42,7 @@ def rollback(
     drop_fields: DropFields = None,
     cancel_pending: CancelPending = None,
     force: Force = False,
+    expire_sooner: ExpireSooner = False,
     digest: Digest = "",
 ) -> None:
     """Roll back all documents of a space to the previously deployed code.
@@ -54,7 +55,7 @@ def rollback(
 
     The command first lists these effects, the fields that the earlier code shows to more viewers, and the policies, links and
     gRPC names that it breaks. It then asks for confirmation. Without a terminal, the fields require --drop-fields, pending work
-    requires --cancel-pending, and the rest requires --force.
+    requires --cancel-pending, a shorter `delete_after` requires --expire-sooner, and the rest requires --force.
 
     Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or no consent to the plan. 5 outcome
     unknown: check `moot space show NAME`.
@@ -64,12 +65,12 @@ def rollback(
     checked_space(name)
     options = {"keep_pending": cancel_pending is False}
     plan = fetch_plan(cluster, "RollbackSpace", space=name, **options)
-    obtain_consent([plan], consent_to_rollback("Roll back?", digest, drop_fields, cancel_pending, force))
+    obtain_consent([plan], consent_to_rollback("Roll back?", digest, drop_fields, cancel_pending, force, expire_sooner))
     if_json(roll_back(cluster, name, plan, **options))
 
 
 def consent_to_rollback(
-    question: str, digest: str, drop_fields: bool | None, cancel_pending: bool | None, force: bool
+    question: str, digest: str, drop_fields: bool | None, cancel_pending: bool | None, force: bool, expire_sooner: bool
 ) -> Consent:
     """Return what the options of a rollback accept."""
     return Consent(
@@ -79,6 +80,7 @@ def consent_to_rollback(
         keep_fields=drop_fields is False,
         cancel_pending=bool(cancel_pending),
         force=force,
+        expire_sooner=expire_sooner,
     )
 
 

@@ -31,6 +31,8 @@ def find_wider_audiences(old: Declaration, new: Declaration, renames: Renames = 
             changes.append(Change(name, "audience", f"{reason}: it was {before}, and becomes {after}", _ADVICE))
     if _describe_visibility(old.gate) != "public" and _describe_visibility(new.gate) == "public":
         changes.append(Change("", "audience", "the audience of every visible field grows: the gate admits anyone", _ADVICE))
+    if new.cls._moot_guests and not old.cls._moot_guests:
+        changes.append(Change("", "audience", "the audience of every visible field may grow: it admits guests", _ADVICE))
     return list(dict.fromkeys(changes))
 
 

@@ -41,9 +41,12 @@ CALLS: Final = {
         Safeguard.PLAN,
         DeploySpace=(
             "space deploy",
-            "Drops fields that hold values, shows stored values to more viewers, or breaks policies, links or gRPC names",
+            "Drops values, lets documents expire sooner, shows values to more viewers, or breaks policies, links or gRPC names",
         ),
-        RollbackSpace=("space rollback", "Has the effects of a deployment, and leaves behind what it cannot undo"),
+        RollbackSpace=(
+            "space rollback",
+            "Has the effects of a deployment, cancels pending work, and leaves behind what it cannot undo",
+        ),
         DeleteSpace=("space delete", "Deletes all documents of a space"),
         ConfigureSpace=(
             "space settings",

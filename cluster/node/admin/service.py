@@ -63,7 +63,7 @@ async def _change_standing(context: AdminContext, request: Row) -> Row:
 
 async def _get_plan(context: AdminContext, request: Row) -> Row:
     method, planned = planned_call(request)
-    prepared = await PLANNED[method](context, planned)
+    prepared = await PLANNED[method](context, planned | {"check_only": False})  # a dry run has no plan
     return {"plan": plan_row(prepared.plan)}
 
 

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Final
 
 from cluster.errors import Applied, Unavailable, UnknownDocument
-from cluster.foundation.consent import consenting
 from cluster.node.restore.catalog.replayed import Erasure
 from cluster.tools.rpc.calls import NodeRoute, ask_one
+from cluster.tools.rpc.consent import consenting
 
 ERASE_TIMEOUT_S: Final = 60.0
 REASON: Final = "erased before a recovery from quorum loss"

@@ -11,8 +11,8 @@ from contextlib import suppress
 from functools import partial
 
 from cluster.errors import RejectedError
-from cluster.foundation.consent import consenting
 from cluster.foundation.suggestions import moot
+from cluster.tools.rpc.consent import consenting
 from cluster.tools.transfer.calls import Admin, Report, insist
 
 

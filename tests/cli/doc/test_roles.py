@@ -9,9 +9,9 @@ import pytest
 from cluster.client import connect
 from cluster.errors import HandlerRefused, HistoryTrimmed, PermissionDenied
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.consent import consenting
 from cluster.ids import DocumentId, Principal
 from cluster.tools.dashboard.history_cache import CachedHistory
+from cluster.tools.rpc.consent import consenting
 from tests.cli.operated_node import operated_node
 from tests.cli.terminal import called
 from tests.node.core.roles.help_desk import SOURCE, code_of

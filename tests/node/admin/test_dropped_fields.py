@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from cluster.client import connect
 from cluster.errors import ConsentRequired, Unavailable
-from cluster.foundation.consent import consenting
 from cluster.node.admin.leader_messages import FIND_HELD
 from cluster.node.admin.spaces import searches
 from cluster.shard import removed_fields
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.code.deployments import Plan
+from cluster.tools.rpc.consent import consenting
 from tests.cli.companion import called_apart
 from tests.node.admin.field_versions import FIRST, RENAMED, code, files
 from tests.node.membership.founding import a_cluster, comes

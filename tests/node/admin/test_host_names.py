@@ -14,11 +14,11 @@ import pytest
 from cluster.client import connect
 from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
 from cluster.foundation.access import on_behalf_of
-from cluster.foundation.consent import consenting
 from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.membership.credentials import load_credentials
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.hosts import AssignHosts, decide
+from cluster.tools.rpc.consent import consenting
 from tests.node.membership.founding import a_cluster
 from tests.router.http.sites import QUIZ, SOURCE, site
 from tests.shard.system.access_cluster import Cluster

@@ -5,17 +5,18 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.errors import ConsentRequired, HandlerRefused, InvalidRequest, PermissionDenied
 from cluster.foundation.access import Access, Authority, Grant, Role
-from cluster.foundation.consent import consenting
 from cluster.foundation.session.operations import Kind
 from cluster.node.admin.service import PLANNED
 from cluster.router.auth.roles import PLANNED_FIELDS, check_role
+from cluster.tools.rpc.consent import consenting
 from tests.node.admin.full_requests import full_request
 from tests.node.admin.simulated_service import Admin
 
 NOTE = """
+from datetime import timedelta
 from moot import Command, Document, anyone, field, on
 
-class Note(Document, version={version}):
+class Note(Document, version={version}{options}):
     gate = anyone
     phone: str = field.{audience}("")
     {more}
@@ -26,10 +27,9 @@ class Note(Document, version={version}):
 """
 
 
-def code(version, audience="private", more=""):
-    source = NOTE.format(
-        version=version, audience=audience, more=more and f"{more}: str = ''", target=f"self.{more or 'phone'}"
-    )
+def code(version, audience="private", more="", options=""):
+    declared = more and f"{more}: str = ''"
+    source = NOTE.format(version=version, audience=audience, more=declared, target=f"self.{more or 'phone'}", options=options)
     return {"space": "note", "bundle": bundle.from_source(source, name="note").encode()}
 
 
@@ -40,6 +40,8 @@ def history(days):
 CALLS = {
     "dropped field": ("DeploySpace", code(4), "fields"),
     "wider audience": ("DeploySpace", code(4, "public", "iban"), "access"),
+    "guests": ("DeploySpace", code(4, more="iban", options=", guests=True"), "access"),
+    "expiry": ("DeploySpace", code(4, more="iban", options=", delete_after=timedelta(days=1)"), "expiry"),
     "rollback": ("RollbackSpace", {"space": "note"}, "access,fields"),
     "history": ("ConfigureSpace", history(7), "history"),
     "deletion": ("DeleteSpace", {"space": "note"}, "data"),
@@ -49,7 +51,7 @@ RIVALS = {
     "RollbackSpace": ("DeploySpace", code(3, more="iban")),
     "ConfigureSpace": ("ConfigureSpace", history(30)),
 }
-RACED = [name for name, (method, _, _) in CALLS.items() if method in RIVALS]
+RACED = ["dropped field", "rollback", "history"]
 
 
 @pytest.fixture
@@ -99,6 +101,26 @@ async def test_a_concurrent_change_makes_consent_stale_before_and_after_the_node
 async def test_a_retried_deployment_succeeds_with_its_spent_consent(admin):
     consent = await digest_of(admin, "DeploySpace", code(4))
     assert [(await admin.call("DeploySpace", **code(4), consent=consent))["changed"] for _ in range(2)] == [True, False]
+
+
+async def test_consent_to_a_small_rollout_does_not_cover_a_larger_one(admin):
+    public = code(4, "public", "iban")
+    await consenting(admin.call, "DeploySpace", **public, plan={"keys": ["canary"]})
+    with pytest.raises(ConsentRequired, match="audience of phone grows"):
+        await admin.call("DeploySpace", **public)
+
+
+async def test_a_longer_life_needs_no_consent_but_its_rollback_does(admin):
+    await consenting(admin.call, "DeploySpace", **CALLS["expiry"][1])
+    await admin.call("DeploySpace", **code(5, more="iban", options=", delete_after=timedelta(days=30)"))
+    with pytest.raises(ConsentRequired, match=r"note are deleted after .* without use, instead of after"):
+        await admin.call("RollbackSpace", space="note")
+
+
+async def test_the_plan_of_a_dry_run_is_that_of_the_real_call(admin):
+    assert await digest_of(admin, "DeploySpace", code(4) | {"check_only": True}) == await digest_of(
+        admin, "DeploySpace", code(4)
+    )
 
 
 async def test_a_longer_history_needs_no_consent(admin):

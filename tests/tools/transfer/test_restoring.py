@@ -19,9 +19,9 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.documents.execution.copied_state import alarms_in
 from cluster.errors import FileGone
 from cluster.foundation.command_errors import Exit
-from cluster.foundation.consent import consenting
 from cluster.ids import DocumentId
 from cluster.shard.storage.engine import Batch
+from cluster.tools.rpc.consent import consenting
 from cluster.tools.transfer.restoring import Restorer, current_snapshot
 from tests.cli.terminal import called, patience
 from tests.documents.typescript.project import needs_node, project, with_packages

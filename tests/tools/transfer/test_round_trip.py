@@ -12,7 +12,7 @@ import pytest
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import from_source
 from cluster.errors import UnknownBlob
-from cluster.foundation.consent import consenting
+from cluster.tools.rpc.consent import consenting
 from tests.cli.terminal import Finished, called
 
 SOURCE = """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from cluster.documents.deploy.version_check import expiry_shortened
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.consent import Effect, EffectKind, effects_of
@@ -33,6 +34,8 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
 
     found = await _predict(context, space, keeps_pending=bool(request.get("keep_pending")))
     broken = await _broken_elsewhere(context, newest, target, request)
+    effects = _effects(space.name, found, broken)
+    effects += effects_of(EffectKind.EXPIRY, expiry_shortened(space.name, newest, target))
     message = found.command(space)
 
     async def execute() -> Row:
@@ -47,7 +50,7 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
             "warnings": [*found.warnings, *broken],
         }
 
-    return Prepared(plan_of(context, "RollbackSpace", message, _effects(space.name, found, broken)), execute)
+    return Prepared(plan_of(context, "RollbackSpace", message, effects), execute)
 
 
 async def _predict(context: AdminContext, space: Space, *, keeps_pending: bool) -> RollbackEffects:

@@ -7,11 +7,11 @@ import pytest
 
 from cluster.client import connect
 from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
-from cluster.foundation.consent import consenting
 from cluster.node.admin.spaces import archived_removals
 from cluster.node.core.archiving import uploads
 from cluster.node.core.archiving.confirmations import Confirmations
 from cluster.node.telemetry.metrics import _archive
+from cluster.tools.rpc.consent import consenting
 from tests.node.membership.founding import a_cluster, comes
 
 pytestmark = pytest.mark.slow

@@ -7,12 +7,12 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.errors import DocumentSuspended, InvalidBundle, InvalidRequest
-from cluster.foundation.consent import consenting
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.node.admin.spaces import commits, restamps
 from cluster.node.core.clients.listings import check_may_list
 from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MIN
 from cluster.tools.local.examples import example
+from cluster.tools.rpc.consent import consenting
 from tests.node.admin.overridden_policy import OVERRIDDEN
 from tests.node.admin.simulated_service import Admin
 from tests.node.core.alarm_cluster import Worker
