@@ -6,7 +6,6 @@ apart from the entry point, __main__.py. A command's module is imported when the
 app.py               the entry point, and the list of all groups and commands; start here
 lazy.py              groups that import a command's module on first use
 output.py            text for people, JSON for programs, failures and their next steps
-output_files.py      protects existing files from commands that write one
 tables.py            tables of any length
 durations.py         durations, such as 30m
 standard_streams.py  handles closed standard streams and unencodable text

@@ -28,6 +28,7 @@ import sys
 import textwrap
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Annotated, Any, Final, TextIO
 
 import typer
@@ -137,6 +138,7 @@ Command = Callable[..., "Exit | None"]
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON value with stable keys instead of text.")]
 Reason = Annotated[str, typer.Option("--reason", help="Reason for the change, for the audit log.", metavar="TEXT")]
+Overwrite = Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")]
 
 
 @contextlib.contextmanager
@@ -146,6 +148,19 @@ def named_file(verb: str, path: object, state: str = "") -> Iterator[None]:
         yield
     except OSError as error:
         raise WrongUsage(f"cannot {verb} {path}: {error.strerror}", state=state) from None
+
+
+def check_writable(path: Path | None, *, force: bool) -> None:
+    """Raise WrongUsage if writing to a path would destroy data without consent.
+
+    An empty file, as from `mktemp`, and a device or pipe hold no data.
+    """
+    if path is None or force:
+        return
+    with named_file("write", path, "nothing was written"):
+        has_data = path.is_file() and path.stat().st_size > 0
+    if has_data:
+        raise WrongUsage(f"{path} already exists", state="nothing was written", next_step="replace it with --force")
 
 
 def cannot_listen(host: str, port: int, error: OSError) -> WrongUsage:

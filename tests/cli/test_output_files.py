@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.cli.output_files import check_writable
+from cluster.cli.output import check_writable
 from cluster.cli.space.schema import Format
 from cluster.foundation.command_errors import Exit
 from cluster.tools.local.examples import example

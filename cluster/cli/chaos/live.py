@@ -14,8 +14,19 @@ import typer
 from cluster.cli.chaos.authored import load_chaos_test, show_outcomes
 from cluster.cli.chaos.topology import Bandwidth, Regions, parse_topology
 from cluster.cli.cluster_calls import run
-from cluster.cli.output import command, named_file, note, only_text, out, print_json, progress, say, wants_json
-from cluster.cli.output_files import Overwrite, check_writable
+from cluster.cli.output import (
+    Overwrite,
+    check_writable,
+    command,
+    named_file,
+    note,
+    only_text,
+    out,
+    print_json,
+    progress,
+    say,
+    wants_json,
+)
 from cluster.cli.target_cluster import resolve_cluster
 from cluster.cli.target_options import Target, global_target
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage

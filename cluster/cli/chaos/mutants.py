@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from cluster.cli.chaos.sim import Jobs
-from cluster.cli.output import command, err, if_json, out, say, styled, table
-from cluster.cli.output_files import Overwrite, check_writable
+from cluster.cli.output import Overwrite, check_writable, command, err, if_json, out, say, styled, table
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
 

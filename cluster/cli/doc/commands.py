@@ -14,7 +14,9 @@ from rich.text import Text
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of, run
 from cluster.cli.output import (
+    Overwrite,
     changing,
+    check_writable,
     command,
     failure_of,
     if_json,
@@ -26,7 +28,6 @@ from cluster.cli.output import (
     table,
     wants_json,
 )
-from cluster.cli.output_files import Overwrite, check_writable
 from cluster.client import Answer, Change, Client, Consistency
 from cluster.errors import DocumentExists, UnknownDocument
 from cluster.foundation.command_errors import WrongUsage

@@ -14,8 +14,7 @@ from cluster.cli.doc.history import Source, reading, state_of, write_export
 from cluster.cli.doc.roles import Roles, assuming, roles_given, roles_json, say_unknown
 from cluster.cli.doc.time_travel import Epoch, Viewer, principal_named
 from cluster.cli.document_plans import Recreate, RecreateErased, with_consent
-from cluster.cli.output import changing, if_json, say
-from cluster.cli.output_files import check_writable
+from cluster.cli.output import changing, check_writable, if_json, say
 from cluster.client import Client
 from cluster.documents.execution.copied_state import alarms_in, work_lacked
 from cluster.errors import RejectedError

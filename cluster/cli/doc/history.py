@@ -14,6 +14,8 @@ from rich.text import Text
 from cluster.cli.cluster_calls import Cluster, document_of, run
 from cluster.cli.doc.commands import Address, position_json
 from cluster.cli.output import (
+    Overwrite,
+    check_writable,
     command,
     err,
     if_json,
@@ -30,7 +32,6 @@ from cluster.cli.output import (
     table,
     wants_json,
 )
-from cluster.cli.output_files import Overwrite, check_writable
 from cluster.errors import ClusterError, InvalidName
 from cluster.foundation.command_errors import Exit, Unreachable, WrongUsage
 from cluster.foundation.humanize import counted, moment

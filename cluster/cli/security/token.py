@@ -10,8 +10,7 @@ import typer
 
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.durations import length_ms
-from cluster.cli.output import Reason, changing, command, if_json, note, say
-from cluster.cli.output_files import Overwrite, check_writable
+from cluster.cli.output import Overwrite, Reason, changing, check_writable, command, if_json, note, say
 from cluster.cli.space.commands import checked_space
 from cluster.client.context_file import Context, check_address
 from cluster.client.trust import cluster_authorities

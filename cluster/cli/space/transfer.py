@@ -15,8 +15,7 @@ import typer
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.consent import Consent, Digest
 from cluster.cli.document_plans import Recreate, RecreateErased, accept_some, plan_json
-from cluster.cli.output import command, err, failure_of, if_json, named_file, progress, say
-from cluster.cli.output_files import Overwrite, check_writable
+from cluster.cli.output import Overwrite, check_writable, command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.client import Client
