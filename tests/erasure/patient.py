@@ -8,7 +8,6 @@ from moot import (
     Command,
     Document,
     Identity,
-    Maybe,
     Principal,
     Record,
     Refused,
@@ -40,6 +39,7 @@ class Patient(Document):
     scan: Blob | None = field.private(None)
     emails: dict[Principal, str] = field.private()
     letter: Text = field.private()
+    consultation: str = field.private("")
 
     @on.construct
     def admit(self, ctx: Command, objection: str = "") -> None:
@@ -52,10 +52,10 @@ class Patient(Document):
 
     @on.message
     def consult(self, ctx: Command, doctor: Principal, question: str, guess: str) -> None:
-        ctx.start(self.await_opinion, doctor, question, guess)
+        self.consultation = ctx.start(self.await_opinion, doctor, question, guess)
 
     async def await_opinion(self, ctx: Command, doctor: Principal, question: str, guess: str) -> None:
-        opinion: Maybe[str] = await ctx.ask(doctor, question, within=timedelta(days=365))
+        opinion = await ctx.ask(doctor, question, str, within=timedelta(days=365))
         self.notes[guess] = opinion.value_or("")
 
     @on.message
@@ -90,7 +90,7 @@ class Patient(Document):
         self.notes.clear()
         self.emails.clear()
         self.letter.splice(0, len(self.letter), "")
-        ctx.cancel(self.await_opinion)
+        ctx.cancel(self.consultation)
         self.entry = None
         self.scan = None
 

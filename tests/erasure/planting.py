@@ -49,6 +49,7 @@ class Subject:
             self.refuse_creation()
         if is_created:
             self._call(Kind.CREATE)
+            self.repair()  # later, it would remove the digests of claims
 
     def _draw(self, use):
         self.words.append(Word.draw(self._random, use))
@@ -72,7 +73,7 @@ class Subject:
     def plantings(self):
         if not self.is_created:
             return [self.refuse_creation]
-        writes = [self.write_field, self.write_index, self.edit_text, self.attach_file, self.repair]
+        writes = [self.write_field, self.write_index, self.edit_text, self.attach_file]
         return [*writes, self.start_flow, self.fail_alarm, self.identify, self.refuse_stranger]
 
     def refuse_creation(self):

@@ -215,8 +215,11 @@ async def test_a_refused_creation_is_listed_and_erased(tmp_path, options, is_cre
         refusals = {"document": {"space": "tickets", "key": "u"}, "before_creation": True}
         assert [row.sender for row in (await node.member.admin("ReadHistory", **refusals)).commands] == ["eve@rival"]
         await node.json(erase)
-        with pytest.raises(HistoryTrimmed):
-            await node.member.admin("ReadHistory", **refusals)
+        if is_created:
+            with pytest.raises(HistoryTrimmed):
+                await node.member.admin("ReadHistory", **refusals)
+        else:
+            assert [row["kind"] for row in (await node.json("doc log tickets/u"))["commands"]] == ["erase"]
 
 
 async def test_only_roles_that_were_read_are_suggested(tmp_path):
