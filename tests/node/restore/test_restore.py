@@ -554,7 +554,7 @@ def test_code_that_only_documents_reference_is_reported_missing(base_commands: i
         plan_restore(Archive(store, ""))
     assert refused.value.details["object"] in verify(Archive(store, "")).problems
     if base_commands > 3:
-        moment = datetime.fromisoformat(refused.value.message.split("'")[1] + "Z")
+        moment = datetime.fromisoformat(refused.value.message.split("'")[1])
         assert record(restored(store, at_ms=moment.timestamp() * 1000), "a").alive
 
 

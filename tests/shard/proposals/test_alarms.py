@@ -336,3 +336,36 @@ def test_the_index_is_read_no_faster_than_alarms_fire(monkeypatch):
     for count in 2, 4, 4, 6, 6, 8:
         assert len(leader.task.take(0.0, 10)) == 2
         assert len(read) == count
+
+
+@pytest.mark.parametrize("obstacle", [None, "code", "balance"])
+def test_a_leader_catches_up_once_its_missed_alarms_are_applied_or_hopeless(obstacle):
+    leader = Leader()
+    leader.current.held_alarms, leader.current.closed = HeldAlarms(500, 1_000), ((0, 1),)
+    live = leader.add("a", 100)
+    if obstacle == "code":
+        leader.reporting.add(live.id)
+    elif obstacle == "balance":
+        leader.closed.add("shop")
+    assert not leader.task.has_caught_up
+
+    commands = leader.run(1_000)
+    assert (len(commands), leader.task.has_caught_up) == (obstacle is None, obstacle == "balance")
+    if obstacle is None:
+        leader.add("a")
+        leader.conclude(*commands)
+    else:
+        assert leader.run(1_000 + alarms.PATIENCE_MS) == []
+    assert leader.task.has_caught_up
+
+
+def test_a_leader_catches_up_only_after_the_alarms_that_queued_behind_the_missed_ones():
+    leader = Leader()
+    leader.current.held_alarms, leader.current.closed = HeldAlarms(500, 1), ((0, 1),)
+    leader.add("missed", 100)
+    leader.add("queued", 700)
+    for key, is_last in [("missed", False), ("queued", True)]:
+        (command,) = leader.task.take(0.0, 1_000)
+        leader.add(key)
+        leader.conclude(command)
+        assert (command.key, leader.task.has_caught_up) == (key, is_last)
