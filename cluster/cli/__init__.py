@@ -17,7 +17,6 @@ consent.py           shows the plans of a command, and obtains the user's consen
 document_plans.py    does that for the documents of a fork, restore or import
 finishing.py         finishes an upgrade
 archive_options.py   the archive store that a command reads, and its options
-archive_expiry.py    how long the archive keeps erased or deleted data
 launcher.py          the process from which the nodes of a local cluster are forked
 
 The commands:

@@ -3,4 +3,5 @@
 commands.py        `moot backup`
 plan.py            renders the plan of a restore
 restore_target.py  locks the directory that a restore writes to
+expiry.py          how long the archive keeps erased or deleted data
 """

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from cluster.cli.archive_expiry import expiry_json, warn_of_store
+from cluster.cli.backup.expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.doc.commands import Address, position_json, removing
 from cluster.cli.output import changing, if_json, say

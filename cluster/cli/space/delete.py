@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 import typer
 
-from cluster.cli.archive_expiry import expiry_json, warn_of_store
+from cluster.cli.backup.expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import Cluster
 from cluster.cli.consent import Consent, Digest, fetch_plan, obtain_consent
 from cluster.cli.output import changing, if_json, note, say

@@ -14,7 +14,7 @@ import errno
 import html
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from copy import copy
 from datetime import timedelta
@@ -116,13 +116,13 @@ class ObjectStore:
         self._remote: Any = None
         self._uploads: Any = None
         if self._root is None:
-            self._connect()
+            self._connect({})
         self._endpoint = None
         if self._root is None and data_dir is not None:
             self._endpoint = ArchiveEndpoint(address_of(url), endpoint_of(url), data_dir / ENDPOINT_FILE)
 
-    def _connect(self, **config: str) -> None:
-        connect = partial(_open, self._library, self._url, self._credentials, **config)
+    def _connect(self, config: Mapping[str, str]) -> None:
+        connect = partial(_open, self._library, self._url, self._credentials, config)
         self._remote = connect(SILENCE_S)
         self._uploads = PacedUploads(self._remote, connect, self._pace)
 
@@ -193,7 +193,7 @@ class ObjectStore:
         except self._library.exceptions.BaseError as error:
             if not (self._url.startswith("s3:") and _NEEDS_CHECKSUM.search(str(error))):
                 raise
-        self._connect(checksum_algorithm="SHA256")
+        self._connect({"checksum_algorithm": "SHA256"})
         return self._uploads.put(path, body, mode="create")
 
     def probe_deletion(self, node: str) -> bool:
@@ -412,7 +412,7 @@ def _library() -> Any:
     return obstore
 
 
-def _open(library: Any, url: str, credentials: str, timeout_s: float, **config: str) -> Any:
+def _open(library: Any, url: str, credentials: str, config: Mapping[str, str], timeout_s: float) -> Any:
     """Create the library's client, which reads the region, endpoint and similar options from the environment.
 
     timeout_s: how long to wait for the start of a response, and for each further part of it.
@@ -421,9 +421,9 @@ def _open(library: Any, url: str, credentials: str, timeout_s: float, **config: 
     plain = any(os.environ.get(name, "").startswith("http:") for names in ENDPOINTS.values() for name in names)
     options = {**REQUEST, "read_timeout": timedelta(seconds=timeout_s), "allow_http": plain}
     if url.startswith("s3:"):  # some services lack DeleteObjects, and it reports errors inside a successful response
-        config["disable_bulk_delete"] = "true"
+        config = {**config, "disable_bulk_delete": "true"}
     try:
-        return library.store.from_url(url, config=keys | config, client_options=options, retry_config=RETRIES)
+        return library.store.from_url(url, config={**keys, **config}, client_options=options, retry_config=RETRIES)
     except (library.exceptions.BaseError, ValueError) as error:
         cause = _key_file_mistake(keys) or str(error).partition("\n")[0]
         raise ConfigurationInvalid(f"{url}: {cause}", field="archive", value=url) from error

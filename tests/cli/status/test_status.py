@@ -277,13 +277,13 @@ async def test_the_archive_is_shown_with_what_it_lacks_and_what_is_wrong(tmp_pat
         said(nodes[1], "GetStatus")["archive"] = {"lag_ms": 90_000, "trouble": "403 Forbidden", "shards_cut": [2]}
         said(nodes[1], "GetStatus")["archive"] |= {"keeps_versions": True, "replaces": True, "lacks_files": True}
         said(nodes[1], "GetStatus")["archive"] |= {"files_to_fetch": 12}
-        said(nodes[0], "GetStatus")["archive"] |= {"probe_trouble": "denied", "retention_trouble": "a bad base"}
+        said(nodes[1], "GetStatus")["archive"] |= {"probe_trouble": "denied", "retention_trouble": "a bad base"}
         found = await typed(nodes, tmp_path, "--json")
         assert (found.code, found.json["archive"]["lag_ms"]) == (Exit.DONE, 90_000)
         assert [(each["severity"], each["text"]) for each in found.json["findings"]] == [
             ("warning", "n2 cannot write to the archive: 403 Forbidden"),
-            ("warning", "n1 cannot delete from the archive, so erased data may stay there: denied"),
-            ("warning", "the last retention run on n1 failed, so expired and erased data stays in the archive: a bad base"),
+            ("warning", "n2 cannot delete from the archive, so erased data may stay there: denied"),
+            ("warning", "the last retention run on n2 failed, so expired and erased data stays in the archive: a bad base"),
             ("warning", "shard 2: the log was truncated and the archive may have a gap, which cannot be restored"),
             ("warning", "the archive's store overwrites objects, so a copied data directory can destroy the archive"),
             ("warning", "n3: no archive is configured, so shards led there are not archived"),

@@ -100,6 +100,11 @@ def test_a_silent_download_fails(service, monkeypatch, silence):
 
 
 def test_a_silent_upload_fails_and_gets_longer_until_it_succeeds(service, monkeypatch):
+    def after_a_download_has_timed_out(request):
+        with pytest.raises(Unavailable):
+            store.read("a")
+        return 200, b""
+
     store, body = impatient(monkeypatch, 0.05), bytes(1024)
     service.deviations["PUT"] = lambda request: service.ended.wait()
     with pytest.raises(Unavailable, match=r"(?i)time"):
@@ -107,7 +112,8 @@ def test_a_silent_upload_fails_and_gets_longer_until_it_succeeds(service, monkey
     assert store.upload_timeout_s(len(body)) == pytest.approx(0.05 * MARGIN)
 
     body = bytes(60 * 1024)  # this size has twelve seconds
-    service.deviations["PUT"] = lambda request: time.sleep(0.2) or (200, b"")
+    service.deviations["GET"] = service.deviations["PUT"]
+    service.deviations["PUT"] = after_a_download_has_timed_out
     assert store.create("a", body) is Created.NEW
 
 
