@@ -155,6 +155,10 @@ class Bucket:
         """Delete an object."""
         self.objects.pop(path, None)
 
+    def overwrite(self, cluster: str, name: str, body: bytes) -> None:
+        """Replace an object with one that is encrypted as a node would encrypt it."""
+        self.objects[f"{cluster}/{name}"] = self.keys.encrypt(name, body)
+
     def _trouble(self) -> str:
         """The fault to inject into a request, or an empty string."""
         if self.healed or self._plan is None:

@@ -127,7 +127,7 @@ def check_retention(world: DisasterWorld, leader: NodeCore) -> None:
     with suppress(ArchiveDamaged):
         for name, is_outdated in judge_objects(store, cluster, RETAINED_DAYS, world.true_wall_ms, known):
             if is_outdated and name.startswith(LOGS):  # a gap in today's sequence numbers would count as damage
-                bucket.objects[f"{cluster}/{name}"] = encode_log(cluster, 1, [])
+                bucket.overwrite(cluster, name, encode_log(cluster, 1, []))
             elif is_outdated:
                 store.delete(name)
     try:

@@ -218,7 +218,7 @@ async def packs_of_another_history(stage: EpisodeContext) -> None:
     await _archive_packs(stage)
     copy, cluster = dict(world.stores.bucket.objects), world.machines.cluster.hex()
     for name in store.names(PACKS):
-        world.stores.bucket.objects[f"{cluster}/{name}"] = encode_pack(cluster, 1, name, Pack([], []))
+        world.stores.bucket.overwrite(cluster, name, encode_pack(cluster, 1, name, Pack([], [])))
     run_retention_days_later(stage)
     try:
         _restored(stage)
@@ -823,7 +823,7 @@ def run_retention_days_later(stage: EpisodeContext, confirmed: Mapping[ShardId, 
     for name, is_outdated in judge_objects(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()
-            world.stores.bucket.objects[f"{cluster}/{name}"] = encode_log(cluster, 1, [])
+            world.stores.bucket.overwrite(cluster, name, encode_log(cluster, 1, []))
         elif is_outdated:
             store.delete(name)
 
