@@ -137,10 +137,10 @@ PLAIN: Final = """
     doc diff notes/a --from 1
     doc why notes/a /count
     doc audit notes/a --who ben@acme --secret 2 --payload '{{"text":"other"}}'
-    doc fork notes/a --to notes/b --as ann@acme
     doc links notes/a
     doc flows notes/a
     doc answer notes/a '"because"' --as ann@acme
+    doc fork notes/a --to notes/b --as ann@acme
     doc send notes/a wonder --as ann@acme
     doc divergences
     doc repair notes/b --patch patch.json --reason test --dry-run --as ann@acme

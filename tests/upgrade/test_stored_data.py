@@ -163,10 +163,10 @@ async def check_earlier_states(live):
     """Check that a state which the first version computed, in its old format, can be copied and put back."""
     first_payment = 2
     view = {"amounts": [30], "log": [], "total": 30}
-    await must(live, "doc", "fork", "plain/idle", "--at", first_payment, "--to", "plain/copy")
+    await must(live, "doc", "fork", "plain/idle", "--at", first_payment, "--to", "plain/copy", "--force")  # a ban came later
     await check_copy(live, "plain", "copy", view)
 
-    await must(live, "doc", "repair", "plain/idle", "--back-to", first_payment, "--reason", "a wrong payment")
+    await must(live, "doc", "repair", "plain/idle", "--back-to", first_payment, "--reason", "a wrong payment", "--force")
     await check_copy(live, "plain", "idle", view | {"total": 42})  # a field that the state lacks keeps its value
 
 
@@ -204,7 +204,7 @@ async def check_imports(payouts, exports, folder, *, needs_deployment):
     """Import each space into a new cluster, and then again, which must change nothing."""
     async with new_cluster(folder / "new") as live:
         for space, source in payouts.sources.items():
-            said = await must(live, "space", "import", space, exports / space)
+            said = await must(live, "space", "import", space, exports / space, "--with-alarms")
             assert ("deploy" in said) == needs_deployment
             if needs_deployment:
                 await follow_remedy(live, said, space, source, folder)
@@ -219,7 +219,7 @@ async def check_imports(payouts, exports, folder, *, needs_deployment):
 async def test_the_spaces_of_an_archive_are_forked_into_a_new_cluster(stored, tmp_path):
     payouts = stored.payouts
     async with restored_cluster(stored, tmp_path / "restored") as past, new_cluster(tmp_path / "new") as live:
-        origin = ("--from", past.local.data_path(past.nodes[0]))
+        origin = ("--from", past.local.data_path(past.nodes[0]), "--without-alarms")
         for space, source in payouts.sources.items():
             said = await must(live, "space", "fork", space, space, *origin)
             assert ("deploy" not in said) == payouts.is_restampable
@@ -232,7 +232,7 @@ async def test_the_spaces_of_an_archive_are_forked_into_a_new_cluster(stored, tm
             for key in ("idle", "busy"):
                 await check_copy(live, space, key, payouts.view(space))
 
-        await must(live, "space", "restore", "plain", *origin, "--reason", "a wrong ban")
+        await must(live, "space", "restore", "plain", *origin, "--reason", "a wrong ban", "--force")
         await check_copy(live, "plain", "idle", payouts.view("plain"))
 
 
