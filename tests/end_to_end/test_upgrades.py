@@ -169,7 +169,7 @@ def test_a_version_without_a_needed_hook_is_refused_and_failed_upgrades_are_list
                 assert "field entries: the type changed from int to str" in refused.json["error"]["message"]
                 assert "ledger.py:15" in refused.json["error"]["message"]
 
-                hook = "    @on.upgrade(since=1)\n    def lead(self, ctx: Command) -> None:\n        assert self.entries[99]\n\n"
+                hook = "    @on.upgrade(since=1)\n    def go(self, ctx: Command) -> None:\n        assert self.entries[99]\n\n"
                 path.write_text(source.replace("    @on.construct\n", hook + "    @on.construct\n"))
                 assert (await run_moot(live, "space", "deploy", SPACE, str(path))).code == Exit.DONE
                 await upgrade_fails(live, "a")
