@@ -19,7 +19,7 @@ from cluster.cli.target_options import DEFAULT_FOLDER, Target
 from cluster.foundation.suggestions import command_line, quoted
 
 _ON_ANY_CLUSTER: Final = (
-    r"deploy|worker|status|top|dashboard|nodes|where|backup release|secrets rotate"
+    r"deploy|rollback|worker|status|top|dashboard|nodes|where|backup release|secrets rotate"
     r"|(?:access|authority|doc|node(?! init| start)|shards(?: retired)?|space(?! explain)|support|token) [a-z][a-z-]*"
 )
 _ON_LOCAL_CLUSTER: Final = "up|down|kill|pause|restart"

@@ -9,7 +9,7 @@ import typer
 from cluster.cli.backup.expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
 from cluster.cli.doc.commands import Address, position_json, removing
-from cluster.cli.output import changing, if_json, say
+from cluster.cli.output import changing, if_json, say, suggest
 from cluster.foundation.humanize import day, moment
 from cluster.ids import Position
 
@@ -66,9 +66,9 @@ def erase(
     elif answer.key_clear_ms:
         say(f"its key remains in `moot doc log` until {moment(answer.key_clear_ms)} UTC", "dim")
     elif not history:
-        say("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
+        suggest("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
     if answer.keeps_claims:
-        say("digests of its users' claims remain; to remove them, repeat this after `moot node finish-upgrade`", "yellow")
+        suggest("digests of its users' claims remain; to remove them, repeat this after `moot node finish-upgrade`", "yellow")
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
     if answer.archive_keeps:
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
