@@ -17,6 +17,7 @@ from cluster.foundation.consent import EffectKind
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import DocumentId
 from cluster.node.admin.spaces import removals
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer.calls import Consents, Report
 from cluster.tools.transfer.export_file import verify
@@ -247,6 +248,13 @@ async def test_a_check_that_runs_out_of_steps_needs_consent(club, monkeypatch):
     assert "too slow" in effect.text
 
 
+async def test_a_fork_of_a_diverged_document_needs_consent(club):
+    snapshot = await club.snapshot()
+    club.node.document(A).frozen = FREEZE_AFTER_DIVERGENCE
+    (effect,) = await club.refused_effects(B, snapshot)
+    assert "no state to compare with" in effect.text
+
+
 async def test_a_plan_reveals_nothing_about_a_source_that_the_caller_does_not_own(club, monkeypatch):
     monkeypatch.setattr(removals, "owns_space", lambda metadata, space, caller: False)
     club.change("invite")
@@ -307,6 +315,13 @@ async def test_erased_data_is_not_copied_to_another_name(club, how):
     await club.refused_effects(B, snapshot)
     await club.take(export, "copy")
     assert club.wanted_kinds() == {"club/b": {EffectKind.ERASED}, "copy/a": {EffectKind.ERASED}}
+
+
+async def test_a_repeated_fork_from_another_cluster_asks_about_a_copy_that_may_have_been_erased(club):
+    snapshot = (await club.snapshot())._replace(source=DocumentId("elsewhere", B.key))
+    await club.put_back(B, snapshot)
+    club.remove("purged", B)
+    assert [each.kind for each in await club.refused_effects(B, snapshot)] == [EffectKind.ERASED]
 
 
 async def test_only_states_from_before_an_erasure_of_the_history_need_consent(club):

@@ -20,7 +20,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.readmission import STRANGER, Readmissions, as_restored, restricts_access
 from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.runtime import RESTORE_CHANNEL
-from cluster.errors import InvalidName, InvalidRequest
+from cluster.errors import DocumentFrozen, InvalidName, InvalidRequest
 from cluster.foundation.consent import NO_CHANGE, Effect, EffectKind, Plan, effects_of
 from cluster.foundation.humanize import counted, some_of
 from cluster.foundation.session.identity import IDENTITY_BYTES
@@ -120,14 +120,16 @@ async def _plan_fork(context: AdminContext, document: DocumentId, request: Row, 
     source = _source_of(context, request, principal)
     if source is not None:
         effects += origin_effects(await fetch_status(context, source, principal), _taken_at(request))
-    if source not in (None, document) and request["source"].partition("/")[2] == document.key:
+    if source != document and request["source"].partition("/")[2] == document.key:
         effects += origin_effects(status, Position(0, _taken_at(request).index))  # an earlier copy may have been erased
 
-    program = await _restricting_program(context, document.space, request["code_hash"])
-    if program is None or source is None or (current := await _current_of(context, source, principal)) is None:
+    if source is None or (current := await _current_of(context, source, principal)) is None:
         return _plan(context, document, request, effects)
-    # A fork has no links, so the source is judged without its own.
-    found = await _readmissions(context, document, program, disarm(request["state"]), current, disarm(current["state"]))
+    if "problem" in current:
+        effects.append(Effect(EffectKind.ACCESS, "users may regain access, because the source has no state to compare with"))
+        return _plan(context, document, request, effects)
+    current["state"] = disarm(current["state"])  # a fork has no links, so the source is judged without its own
+    found = await _readmissions(context, document, request["code_hash"], disarm(request["state"]), current)
     return _plan(context, document, request, effects, found)
 
 
@@ -136,18 +138,17 @@ async def _plan_restore(context: AdminContext, document: DocumentId, request: Ro
     current = await _current_of(context, document, principal)
     if current is None:
         return NO_CHANGE  # the leader rejects the request, or recognizes a retry
+    if "problem" in current:
+        raise DocumentFrozen(f"cannot read {document}: {current['problem']}")
 
     effects = _pending_work_effects(context, request, current["state"])
     if (source := _source_of(context, request, principal)) is not None:
         effects += origin_effects(await fetch_status(context, source, principal), _taken_at(request))
 
-    program = await _restricting_program(context, document.space, request["code_hash"])
-    if program is None:
-        return _plan(context, document, request, effects)
     state = disarm(request["state"])
     if current["code_hash"] == request["code_hash"]:
         state = as_restored(state, current["state"], request["kept_fields"])
-    found = await _readmissions(context, document, program, state, current, current["state"])
+    found = await _readmissions(context, document, request["code_hash"], state, current)
     return _plan(context, document, request, effects, found)
 
 
@@ -190,26 +191,27 @@ def _taken_at(request: Row) -> Position:
 
 
 async def _current_of(context: AdminContext, document: DocumentId, principal: str) -> Row | None:
-    """Return a document as an export has it, or None if it does not exist or has no definite state."""
+    """Return a document as an export has it, or None if it does not exist."""
     page = await export_documents(context, document._asdict() | {"page_token": "", "limit": 0}, principal)
-    return next((each for each in page["documents"] if "state" in each), None)
-
-
-async def _restricting_program(context: AdminContext, space: str, code_hash: bytes) -> DocumentProgram | None:
-    """Return the code of a state, unless it admits everyone to everything or was never deployed."""
-    if all(each.code_hash != code_hash for each in context.core.metadata.space(space).all_deployments):
-        return None
-    (program,) = await programs_of(context, code_hash)
-    return program if isinstance(program, DocumentProgram) and restricts_access(program) else None
+    return next(iter(page["documents"]), None)
 
 
 async def _readmissions(
-    context: AdminContext, document: DocumentId, program: DocumentProgram, state: bytes, current: Row, current_state: bytes
-) -> Readmissions:
-    """Compare two states in slices, between which the node serves its clients."""
-    (current_program,) = await programs_of(context, current["code_hash"])
-    assert isinstance(current_program, DocumentProgram), "the system document is never copied"
-    found = await context.code.run_long(lambda: Readmissions(document, (program, state), (current_program, current_state)))
+    context: AdminContext, document: DocumentId, code_hash: bytes, state: bytes, current: Row
+) -> Readmissions | None:
+    """Compare a state with an exported document in slices, between which the node serves its clients.
+
+    Returns None if their code admits everyone to everything, or if the leader will reject the state's code.
+    """
+    if all(each.code_hash != code_hash for each in context.core.metadata.space(document.space).all_deployments):
+        return None
+    program, current_program = await programs_of(context, code_hash, current["code_hash"])
+    assert isinstance(program, DocumentProgram), "the system document is never copied"
+    assert isinstance(current_program, DocumentProgram), "nor is it exported"
+    if not (restricts_access(program) or restricts_access(current_program)):
+        return None
+
+    found = await context.code.run_long(lambda: Readmissions(document, (program, state), (current_program, current["state"])))
     while not found.has_ended:
         await context.code.run_long(found.advance)
         await asyncio.sleep(0)
