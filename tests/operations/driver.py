@@ -14,6 +14,7 @@ from cluster.foundation.command_errors import Exit
 from cluster.ids import Position
 from tests.cli.operated_node import OperatedNode
 from tests.operations.model import EMPTY, Document, State
+from tests.operations.prompts import confirmed
 from tests.operations.schemas import Author, Field, Slot, Version
 
 SPACE = "sheets"
@@ -22,6 +23,8 @@ USE_WEIGHTS = (6, 2, 1)
 """How often each key is used. A document is upgraded only when it is used, so the others lag. Forks are used like the last."""
 AMBIGUOUS = re.compile("two fields (of Item )?are renamed from")
 """`deploy` also compares new code directly with older code that is still in use, and can find a reused name ambiguous."""
+
+LEFT_BEHIND = "documents that have the withdrawn code stay on it"
 
 
 class Driver:
@@ -36,6 +39,8 @@ class Driver:
         """The code after each deployment and rollback."""
         self._moments: list[tuple[str, dict[str, State]]] = []
         """Times for `space restore`, each with the states of the documents that existed."""
+        self._is_prompting = False
+        """Whether the first operator's command waits for confirmation."""
         self._values = (f"value-{number}" for number in count())
 
     async def run(self, steps: int) -> None:
@@ -46,6 +51,7 @@ class Driver:
             self.deny: 2,
             self.delete: 0.5,
             self.deploy: 7,
+            self.convert: 1.5,
             self.roll_back: 5,
             self.roll_forward: 2,
             self.restore_fields: 2,
@@ -125,36 +131,94 @@ class Driver:
     async def deploy(self) -> None:
         await self._deploy(self._author.successor(self._version))
 
+    async def convert(self) -> None:
+        await self._deploy(self._author.conversion(self._version))
+
     async def roll_forward(self) -> None:
-        if withdrawn := [each for each in self._author.versions if each.parent is self._version]:
+        if withdrawn := [each for each in dict.fromkeys(self._timeline) if each.parent is self._version]:
             await self._deploy(self._random.choice(withdrawn))
 
     async def roll_back(self) -> None:
-        if self._version.parent is not None:
-            await self._change_code(self._version.parent, f"space rollback {SPACE}", "--keep-fields")
+        withdrawn = self._version
+        if withdrawn.parent is not None and LEFT_BEHIND in await self._change_code(withdrawn.parent, f"space rollback {SPACE}"):
+            assert withdrawn.converted, "only a conversion keeps documents from reverting"
+            await self._continue_from(withdrawn)
 
-    async def _deploy(self, version: Version) -> None:
-        (self._node.folder / "sheet.py").write_text(version.source())
-        await self._change_code(version, f"space deploy {SPACE} sheet.py")
+    async def _continue_from(self, withdrawn: Version) -> None:
+        """Follow a rollback that has left documents behind: create one with the earlier code, and deploy a fix."""
+        self._documents.append(Document(f"new{len(self._documents)}"))
+        await self._write(self._documents[-1])
 
-    async def _change_code(self, version: Version, command: str, cautious: str = "") -> None:
-        """Run a command, and let it drop fields only after it has refused to. Only the fields that it named may be lost."""
+        self._save(self._author.unchanged(self._version))
+        done = await self._node.moot(f"space deploy {SPACE} sheet.py --drop-fields --force --json")
+        assert "keep that hook" in done.out, f"code without the hook would read converted values: {done.out}"
+
+        fix = self._author.fix(withdrawn)
+        self._save(fix)
+        assert await self._as_script(fix, f"space deploy {SPACE} sheet.py")
+
+    async def _deploy(self, version: Version) -> str:
+        self._save(version)
+        return await self._change_code(version, f"space deploy {SPACE} sheet.py")
+
+    async def _change_code(self, version: Version, command: str) -> str:
+        """Run a command that leads to a version. Returns its output, or the empty string if it has changed nothing."""
+        if self._timeline and not self._is_prompting and self._random.random() < 0.5:
+            return await self._in_terminal(version, command)
+        return await self._as_script(version, command)
+
+    async def _as_script(self, version: Version, command: str) -> str:
+        """Run a command, and give it the flags for losses only after it has refused to run without."""
         print(f"moot {command}: {version}")
-        done = await self._node.moot(f"{command} {cautious} --json")
+        cautious = "--keep-fields" if "rollback" in command else ""
+        done = await self._node.moot(f"{command} {cautious}")
+        plan = ""
         if done.code != Exit.DONE:
-            print(f"  {done.out.strip()}")
-            message = done.json["error"]["message"]
-            words = re.findall(r"\w+", message)
-            ending = [each for each in self._version.names if not version.holds(each, self._version)]
-            named = [each for each in ending if self._version.names[each] in words]
+            plan = done.out + done.err
+            print(f"  {plan.strip()}")
             assert done.code == Exit.REFUSED
-            if AMBIGUOUS.search(message):
-                return
+            if AMBIGUOUS.search(plan):
+                return ""
+            flags = "--drop-fields --force" if "may have converted" in plan else "--drop-fields"
+            done = await self._node.moot(f"{command} {flags}")
+            assert done.code == Exit.DONE, done.err
+        self._note_change(version, plan, done.out)
+        return done.out
+
+    async def _in_terminal(self, version: Version, command: str) -> str:
+        """Run a command, and confirm its plan. A second operator may change the code in between."""
+        print(f"moot {command}, in a terminal: {version}")
+        changes = len(self._timeline)
+        done, plan = await confirmed(self._node, command, self._second_operator)
+        print(f"  {done.out.strip()} {done.err.strip()}")
+        if len(self._timeline) > changes:
+            assert done.code == Exit.REFUSED, f"`moot {command}` has executed another plan than the confirmed one"
+            return ""
+        if done.code == Exit.REFUSED and AMBIGUOUS.search(done.err):
+            return ""
+        assert done.code == Exit.DONE
+        self._note_change(version, plan, done.out)
+        return done.out
+
+    async def _second_operator(self) -> None:
+        step = self._random.choices([self.roll_back, self.deploy, self.write], [2, 1, 3])[0]
+        print(f"while the prompt waits: {step.__name__}")
+        self._is_prompting = True
+        await step()
+        self._is_prompting = False
+
+    def _note_change(self, version: Version, plan: str, output: str) -> None:
+        """Tell the model of new code. Only the fields that the plan has named may be lost."""
+        if plan and LEFT_BEHIND not in output:
+            words = re.findall(r"\w+", plan)
+            ending = [each for each in self._version.names if not version.holds(each, self._version)]
             for document in self._documents:
-                document.may_lose(named)
+                document.may_lose([each for each in ending if self._version.names[each] in words])
                 document.narrow(self._version.wide - version.wide)
-            await self._node.json(f"{command} --drop-fields")
         self._timeline.append(version)
+
+    def _save(self, version: Version) -> None:
+        (self._node.folder / "sheet.py").write_text(version.source())
 
     # -- recovery
 
@@ -174,8 +238,7 @@ class Driver:
             await self._see(document)
 
     async def recover_renamed(self) -> None:
-        if version := self._author.recovery(self._version):
-            await self._deploy(version)
+        if (version := self._author.recovery(self._version)) and await self._deploy(version):
             await self.restore_fields(version.was)
 
     async def repair(self) -> None:
@@ -222,7 +285,7 @@ class Driver:
         await self._check_history(self._pick())
 
     async def check_code(self) -> None:
-        (self._node.folder / "sheet.py").write_text(self._version.source())
+        self._save(self._version)
         print("moot space deploy --check")
         done = await self._node.moot(f"space deploy {SPACE} sheet.py --check --json")
         assert AMBIGUOUS.search(done.out) or done.json.get("not_compared") == {}, done.out

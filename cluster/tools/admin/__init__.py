@@ -10,6 +10,7 @@ restore_code.py       the procedure behind `moot space restore-code`
 replication.py        the procedure behind `moot shards replicate`
 history.py            exports a document's history and code for replay
 versions.py           fetches the versions of a space's code, to follow renamed fields
+converted_state.py    carries an earlier state over to the current code, through the hooks that convert values
 links.py              diagnoses a document's links and explains missing values
 support.py            collects the support bundle for a bug report
 """

@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Renames
-from cluster.shard.model.code.routes import codes_between, codes_of, route_between
+from cluster.shard.model.code.routes import Route, codes_between, codes_of, route_between
 
 
 class Versions:
@@ -37,8 +37,16 @@ class Versions:
                     answer = await self._admin("GetBundle", code_hash=code)
                     self._programs[code] = BundleLoader().load(answer.bundle)
 
+    def program(self, code: bytes) -> Program:
+        """Return code that was fetched."""
+        return self._programs[code]
+
+    def route(self, before: bytes, after: bytes) -> Route:
+        """Return the route from one code to another."""
+        return route_between(self._codes, before, after)
+
     def renames(self, before: bytes, after: bytes) -> Renames:
         """Return the renames from one fetched code to another. There are none if the space does not list both."""
         if (before, after) not in self._renames:
-            self._renames[before, after] = route_between(self._codes, before, after).renames(self._programs.__getitem__)
+            self._renames[before, after] = self.route(before, after).renames(self.program)
         return self._renames[before, after]

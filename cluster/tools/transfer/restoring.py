@@ -22,8 +22,7 @@ from cluster.documents.execution.copied_state import NO_STATE, alarms_in, alarms
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import RepairOrder, WholeState
 from cluster.documents.execution.unattended import ALARM
-from cluster.documents.execution.upgrades import carry_over
-from cluster.documents.runtime import REPAIR_CHANNEL, Invocation, Renames
+from cluster.documents.runtime import REPAIR_CHANNEL, UPGRADE_CHANNEL, Invocation
 from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.blob_store import files_of
 from cluster.documents.state.patches.patch import Patch
@@ -43,8 +42,10 @@ from cluster.errors import (
 from cluster.foundation.consent import Plan, read_plan
 from cluster.foundation.session.identity import IDENTITY_BYTES
 from cluster.ids import DocumentId, Position, Principal
+from cluster.shard.model.entries import UPGRADER
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands, decode_failures
 from cluster.shard.storage.files import PART_BYTES, part_count
+from cluster.tools.admin.converted_state import convert_state
 from cluster.tools.admin.versions import Versions
 from cluster.tools.transfer.calls import Admin, Backoff, Consents, insist, refusal_of
 from cluster.tools.transfer.overdue_alarms import run_overdue
@@ -201,8 +202,7 @@ class Restorer:
             # Documents are upgraded on use, so this one may still run code that was rolled back. A dry run counts as a use.
             with suppress(FileGone):
                 await self._write(target, current._replace(state=disarm(current.state)), dry_run=True, reason=self.reason)
-            renames = await self._renames(target.space, snapshot.code_hash, current.code_hash)
-            state, kept = carry_over(program, target, snapshot.state, await self._program(snapshot), renames)
+            state, kept = await self._convert(snapshot, current)
             snapshot = snapshot._replace(code_hash=current.code_hash, state=state)
         snapshot = await self._settle_alarms(target, snapshot)
         patch = _preview(program, current, snapshot, kept)
@@ -232,13 +232,22 @@ class Restorer:
         settled = snapshot._replace(state=state, advanced=reached.index - snapshot.position.index)
         return _with_alarms_only(settled, NO_STATE)
 
-    async def _renames(self, space: str, before: bytes, after: bytes) -> Renames:
-        if (space, after) not in self._versions:  # new code may be deployed during a long run
+    async def _convert(self, snapshot: Snapshot, current: Snapshot) -> tuple[bytes, list[str]]:
+        """Return `convert_state` from the code of a snapshot to that of the document."""
+        target = current.source
+        known = (target.space, current.code_hash)
+        if known not in self._versions:  # new code may be deployed during a long run
             admin = partial(insist, self.admin)
-            self._versions[space, after] = Versions(admin, await admin("GetSpace", space=space))
-        versions = self._versions[space, after]
-        await versions.fetch([before, after])
-        return versions.renames(before, after)
+            self._versions[known] = Versions(admin, await admin("GetSpace", space=target.space))
+
+        at = current.position
+        now_ms = int(self.wall_s() * 1000)
+        run = Invocation(
+            UPGRADE_CHANNEL, b"{}", Principal.parse(UPGRADER), now_ms, self.entropy(SEED_BYTES), at.index, at.epoch
+        )
+        before = await self._program(snapshot)
+        after = await self._program(current)
+        return await convert_state(self._versions[known], target, snapshot.state, before, after, run)
 
     async def _program(self, snapshot: Snapshot) -> DocumentProgram:
         if snapshot.code_hash not in self._programs:
