@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from cluster.errors import InvalidBundle
 from tests.cli.operated_node import operated_node
 
 pytestmark = pytest.mark.slow
@@ -25,6 +26,13 @@ class Notes(Document, version={version}, on_missing="create"):
             self.items.put(Item())
         for item in self.items.values():
 {writes}"""
+DOUBLES = """
+    @on.upgrade(since=1)
+    def double(self, ctx: Command) -> None:
+        self.a *= 2
+        for item in self.items.values():
+            item.a *= 2
+"""
 
 
 def code(version, fields):
@@ -132,6 +140,33 @@ async def check_documents_outside_the_plan(space):
     assert set((await space.roll_back())["fields_dropped"]) == {"x", "z", "Item.x", "Item.z"}
 
 
+async def check_withdrawn_code_is_compared(space):
+    """Documents that cannot revert keep a field private, which the earlier code and its successor publish."""
+    await space.deploy("a")
+    wider = code(2, "a").replace("a: str =", "a: str | None =")
+    (space.node.folder / "notes.py").write_text(wider.replace('field.public("")', 'field.private("")'))
+    await space.node.json(f"space deploy {space.name} notes.py --force")
+    assert not (await space.node.json(f"space rollback {space.name} --force"))["returns"]
+    (space.node.folder / "notes.py").write_text(wider.replace("version=2", "version=3"))
+    assert "the audience of a grows" in (await space.node.moot(f"space deploy {space.name} notes.py")).err
+
+
+async def check_converted_values_stay_converted(space):
+    await space.deploy("a")
+    await space.fill("1")
+    position = (await space.node.member.read(space.name, "one")).position
+    (space.node.folder / "notes.py").write_text(code(2, "a") + DOUBLES)
+    await space.node.json(f"space deploy {space.name} notes.py")
+    await space.fill("2")
+    await space.node.json(f"doc repair {space.name}/one --back-to {position} --reason r")
+    assert await space.values() == {"a": "1a1a"}
+
+    assert not (await space.node.json(f"space rollback {space.name} --force"))["returns"]
+    files = [{"path": "notes.py", "content": code(1, "a").encode()}]
+    with pytest.raises(InvalidBundle, match="keep that hook"):  # a new plan would replace the record of the rollback
+        await space.node.member.admin("DeploySpace", space=space.name, files=files, plan={"percent": 1})
+
+
 async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp_path):
     async with operated_node(tmp_path) as node:
         await check_dropped_fields_return(Space(node, "dropped"))
@@ -139,3 +174,5 @@ async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp
         await check_a_namesake_is_another_field(Space(node, "namesake"))
         await check_tools_follow_renames(Space(node, "tools"))
         await check_documents_outside_the_plan(Space(node, "planned"))
+        await check_withdrawn_code_is_compared(Space(node, "hidden"))
+        await check_converted_values_stay_converted(Space(node, "converted"))

@@ -328,6 +328,24 @@ def test_a_rollback_undoes_renames(installed: Path) -> None:
     assert {order["cents"] for order in note.state["orders"].values()} == {250}
 
 
+@pytest.mark.parametrize(
+    ("name", "body", "returns"),
+    [
+        ("filled", "doc.added = stars;", True),
+        ("scaled", "doc.stars = stars * 100;", False),
+        ("assigned", "Object.assign(doc, { stars: stars * 100 });", False),
+    ],
+)
+def test_documents_do_not_revert_after_a_hook_has_converted_their_values(installed: Path, name, body, returns) -> None:
+    made = project(installed, name, OLD)
+    note = load(made).simulate()
+    hook = f"export const from1 = note.upgrade(1, {{ before: {{ stars: int }}, run(doc, _ctx, {{ stars }}) {{ {body} }} }});\n"
+    later = OLD.replace("{ gate:", "{ version: 2, gate:").replace("int.default(1)", "int.default(1), added: int.default(0)")
+    (made / f"{name}.ts").write_text(later + hook)
+    note.deploy(load(made))
+    assert note.rollback().returns == returns
+
+
 SEATED = """import { document, int, list, type Policy, principal, record, str, table } from "moot-client/document";
 const SEATS = 2;
 const Role = record("Role", { who: principal, name: str });

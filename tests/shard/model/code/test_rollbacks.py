@@ -3,8 +3,10 @@
 from functools import cache
 
 import pytest
+from msgspec import msgpack
 
 from cluster.documents.deploy.bundle import from_source
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Deployment, space_of
 from cluster.shard.model.code.rollbacks import Rollback, RollbackEffects
 from cluster.shard.model.code.routes import Route
@@ -65,3 +67,9 @@ def test_a_rollback_loses_only_the_renamed_fields_that_cannot_go_back(steps, eff
 
 def test_an_ordinary_upgrade_needs_neither_logged_renames_nor_any_code():
     assert Route((b"plain",), (b"plain", b"swapped")).renames({}.__getitem__) == {}
+
+
+def test_before_log_version_9_the_metadata_has_the_bytes_of_earlier_releases():
+    space = space_of("s", Deployment(b"plain", 1, "ann", 5))
+    (stored,) = msgpack.decode(ClusterMetadata(spaces=(space,), protocol=8).encode())[2]
+    assert stored[-1] == [[b"plain", 1, "ann", 5, [[], "", 100], False, True]]
