@@ -51,7 +51,7 @@ class Driver:
             self.deny: 2,
             self.delete: 0.5,
             self.deploy: 7,
-            self.convert: 1.5,
+            self.convert: 2,
             self.roll_back: 5,
             self.roll_forward: 2,
             self.restore_fields: 2,
@@ -132,7 +132,9 @@ class Driver:
         await self._deploy(self._author.successor(self._version))
 
     async def convert(self) -> None:
-        await self._deploy(self._author.conversion(self._version))
+        if await self._deploy(self._author.conversion(self._version)) and self._random.random() < 0.5:
+            await self.write()
+            await self.roll_back()
 
     async def roll_forward(self) -> None:
         if withdrawn := [each for each in dict.fromkeys(self._timeline) if each.parent is self._version]:
@@ -194,8 +196,8 @@ class Driver:
         if len(self._timeline) > changes:
             assert done.code == Exit.REFUSED, f"`moot {command}` has executed another plan than the confirmed one"
             return ""
-        if done.code == Exit.REFUSED and AMBIGUOUS.search(done.err):
-            return ""
+        if done.code == Exit.REFUSED and (AMBIGUOUS.search(done.err) or "the plan has changed" in done.err):
+            return ""  # a write in between may have filled a field that the plan did not name
         assert done.code == Exit.DONE
         self._note_change(version, plan, done.out)
         return done.out
