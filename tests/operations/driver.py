@@ -318,5 +318,10 @@ class Driver:
         return self._random.choices(self._documents, weights)[0]
 
     async def _moot(self, words: str):
+        """Run a command that must succeed, and let it bring back deleted data only after it has refused to."""
         print(f"moot {words}")
-        return await self._node.json(words)
+        done = await self._node.moot(f"{words} --json")
+        if done.code == Exit.REFUSED and "--recreate" in done.out:
+            return await self._node.json(f"{words} --recreate")
+        assert done.code == Exit.DONE, done.out
+        return done.json
