@@ -116,7 +116,7 @@ class FieldHider(Observer):
         for name in DOCUMENTS:
             self._awaited = f"{'/'.join(name)} to serve again"
             while (reply := await self._ask(name, Kind.READ)).failure is not None or SECRET in reply.payload:
-                self._awaited = f"{'/'.join(name)} to serve again, instead of: {reply.failure or bytes(reply.payload)}"
+                self._awaited = f"{'/'.join(name)} to serve again, instead of: {reply.failure or repr(bytes(reply.payload))}"
                 await asyncio.sleep(0.2)
 
     async def _read(self) -> None:
