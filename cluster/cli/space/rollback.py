@@ -86,7 +86,7 @@ def consent_to_rollback(
 
 def roll_back(cluster: Cluster, name: str, plan: Plan, /, **options: Any) -> dict[str, Any]:
     """Execute the plan of a rollback, print the result, and return it as JSON. options: further fields of the request."""
-    answer = cluster.call(
+    answer: Any = cluster.call(
         lambda client: client.admin("RollbackSpace", space=name, consent=plan.digest, **options),
         call_timeout_ms=PLAN_TIMEOUT_MS,
     )
