@@ -25,7 +25,7 @@ from cluster.errors import StorageError, StorageFull
 from cluster.foundation.durable_files import FULL, replace_file, sync_directory
 from cluster.foundation.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
-from cluster.node.membership.data_directory import IDENTITY_FILE, SAFETY_COPIES, SECRETS, STORE
+from cluster.node.membership.data_directory import FENCED_FILE, IDENTITY_FILE, SAFETY_COPIES, SECRETS, STORE
 from cluster.node.watchdogs.power_loss import POWER_FILE
 
 DAY_MS: Final = 86_400_000
@@ -35,6 +35,7 @@ REUSE_MS: Final = DAY_MS
 DELETE_RETRY_MS: Final = 3_600_000
 _INCOMPLETE: Final = "incomplete"
 """The name of a copy while it is written or deleted."""
+_FENCE: Final = b"this store is a safety copy: it lacks its node's later votes and writes, and would corrupt their cluster"
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})")
 _log = logging.getLogger(__name__)
@@ -121,6 +122,7 @@ class DiskSafetyCopies:
     def _write(self, target: Path) -> None:
         target.mkdir(mode=0o700)
         self._checkpoint(target / STORE)
+        replace_file(target / STORE / FENCED_FILE, _FENCE)
         for name in (IDENTITY_FILE, CLUSTER_FILE, POWER_FILE, SECRETS):
             _copy(self._data_dir / name, target / name)
         sync_directory(target)

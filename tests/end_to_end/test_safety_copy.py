@@ -50,6 +50,7 @@ async def test_a_document_that_the_cluster_no_longer_has_is_exported_from_a_safe
         shutil.copytree(copy["path"], tmp_path / "salvage")
         shutil.rmtree(data)
         (tmp_path / "salvage").rename(data)
+        (data / "store" / "FENCED").unlink()
         live.local.start(n1)
         await until(lambda: live.ask(n1, "GetStatus"), "the copy serves")
         await soon(lambda: succeeds(*RECOVER, "--no-safety-copy"))

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import StorageFull
+from cluster.errors import IdentityFenced, StorageFull
+from cluster.foundation.config import NodeConfig
+from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.safety_copies import KEEP_MS, REUSE_MS, DiskSafetyCopies
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.rocks import RocksEngine
@@ -45,6 +47,14 @@ async def test_a_copy_is_private_and_has_the_secrets_and_exactly_the_earlier_wri
     assert values_in(path / "store") == {b"before"}
     assert (path / "secrets" / "key").read_text() == "secret"
     assert (tmp_path / "before-recovery").stat().st_mode & 0o077 == 0
+
+
+async def test_no_node_starts_on_a_copy_or_on_its_store(tmp_path: Path) -> None:
+    copy = Path((await DiskSafetyCopies(tmp_path, Path.mkdir).save(1, 0)).path)
+    shutil.copytree(copy / "store", tmp_path / "store")
+    for directory in (copy, tmp_path):
+        with pytest.raises(IdentityFenced, match="this store is a safety copy"):
+            await bootstrap(NodeConfig(node_id="n1", data_dir=str(directory)))
 
 
 def test_a_checkpoint_starts_no_compaction_that_a_corrupt_table_would_fail(tmp_path: Path) -> None:
