@@ -22,6 +22,7 @@ stored_formats/       the rules of earlier bundle formats, which replay needs
 wasm/                 (optional) documents compiled to WebAssembly
 typescript/           (optional) the library and build tool for documents written in TypeScript
 verdicts.py           the results of other documents' policies, and the caller whose results code may use
+failed_work.py        the failed alarms, asks and messages that `ctx.due` and `ctx.cancel` see
 meter.py              the execution budget of the running command
 truth.py              fails a truth test whose result cannot depend on the value
 fibers.py             lets long work on one document pause, and resume in a later turn

@@ -14,7 +14,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, EPOCH_MS_MAX, EVERY_MIN
 from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
 from cluster.documents.handlers.links import LINKS_FIELD
-from cluster.documents.handlers.outbox import OUTBOX_FIELD, made_id
+from cluster.documents.handlers.outbox import OUTBOX_FIELD, made_by, made_id
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.zones import Zones
 from cluster.documents.runtime import Program
@@ -66,12 +66,16 @@ def check_pending(fields: dict[str, Any], zones: Zones) -> None:
         msgspec.json.decode(ask["request"])
         _check_time(id, ask["due"])
 
+    positions = set()
     for id, message in fields.get(OUTBOX_FIELD, {}).items():
         DocumentId.parse(message["to"])
         msgspec.json.decode(message["payload"], type=dict)
         _check_time(id, message["until"])
-        if min(position := (message["index"], message["number"])) < 0 or id != made_id(*position):
+        position = (message["index"], message["number"])
+        is_resent = 0 < made_by(id) < message["index"]
+        if min(position) < 0 or position in positions or not (is_resent or id == made_id(*position)):
             raise ValueError(f"the ID of message {id} does not match its position")
+        positions.add(position)
 
     for received in fields.get(LINKS_FIELD, {}).values():
         msgspec.json.decode(received["value"] or b"null")

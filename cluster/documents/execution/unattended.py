@@ -30,8 +30,10 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.handlers.context import Command
 from cluster.documents.handlers.outbox import MADE_ID, DeliveryResult, Sent
+from cluster.documents.meter import METER
 from cluster.documents.runtime import LOST, SENT_CHANNEL, Call, Code, Invocation, Settings, Withdrawals
 from cluster.documents.state.values.blob import uploads_in
+from cluster.documents.stored_formats.rules import RESENT_IDS
 from cluster.errors import InvalidRequest
 from cluster.ids import DocumentId, Principal, check_channel
 
@@ -113,18 +115,21 @@ def _parse_result(result: str) -> object:
     return members["value"]
 
 
+def is_cancellable(call: Call) -> bool:
+    """Return whether `ctx.cancel` would have prevented a call. The `then` handler of a message runs in any case."""
+    if call.kind == ANSWER:
+        return not call.cause.startswith(MADE_ID)
+    return call.kind in (ALARM, MESSAGE, UNKNOWN) and not call.then
+
+
 def is_withdrawn(call: Call, index: int, withdrawals: Withdrawals) -> bool:
     """Return whether a command has withdrawn a call that failed at this index."""
     is_named = call.cause in withdrawals.ids
-    if call.kind == ALARM:
-        is_replaced = withdrawals.alarms_after is not None and index > withdrawals.alarms_after
-        return is_named or is_replaced or call.channel in withdrawals.handlers
-    # The `then` handler of a message runs even if the message is cancelled.
-    if call.kind == ANSWER:
-        return not call.cause.startswith(MADE_ID) and (is_named or call.channel in withdrawals.handlers)
-    if call.kind in (MESSAGE, UNKNOWN):
-        return is_named and (not call.then or _resumes_flow(call.then))
-    return False
+    if not is_cancellable(call):
+        return is_named and _resumes_flow(call.then)
+    if call.kind == ALARM and withdrawals.alarms_after is not None and index > withdrawals.alarms_after:
+        return True
+    return is_named or needed_handler(call) in withdrawals.handlers
 
 
 def needed_handler(call: Call) -> str:
@@ -162,10 +167,11 @@ def declared_handler(declaration: Declaration, call: Call) -> Channel:
 
 
 def resending(outbox: DocumentOutbox, call: Call, invocation: Invocation) -> Channel:
-    """Return a handler that sends a lost message again."""
+    """Return a handler that sends a lost message again. It keeps the ID by which the document can cancel it."""
 
     def send(document: Document, ctx: Command) -> None:
         at = (invocation.epoch, invocation.index, 1)
-        outbox.put(Sent(call.peer, call.channel, call.arguments.encode(), "", *at, 0, call.creates, 0, call.defaults.encode()))
+        sent = Sent(call.peer, call.channel, call.arguments.encode(), "", *at, 0, call.creates, 0, call.defaults.encode())
+        outbox.put(sent, call.cause if METER.semantics >= RESENT_IDS else "")
 
     return Channel(SENT_CHANNEL, send, (), None)

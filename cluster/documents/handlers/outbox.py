@@ -21,6 +21,7 @@ from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.runtime import ABSENT, LOST, Code, Invocation, Item, ItemId, Outcome, Settings
 from cluster.documents.state import Dict, FieldSpec, Journal, Record, StateRoot, field_spec
 from cluster.errors import InvalidPayload, NotArmed, UnknownSpace
+from cluster.foundation.empty import NO_ENTRIES
 
 OUTBOX_FIELD: Final = "-outbox"
 """This is not a valid attribute name, so document code can neither declare nor access it."""
@@ -44,6 +45,7 @@ class Sent(Record):
     payload: the arguments, as canonical JSON.
     then: the handler that receives the result, or empty.
     epoch, index, number: the position of the sending command, and the message's sequence number within that command.
+    They also form its ID, unless an operator has sent it again.
     until: when the message is withdrawn automatically, in Unix milliseconds, or 0 for never.
     creates: whether to create the target if it never existed.
     hops: the length of the chain of link updates that caused the sending command (see `runtime.Exports.hops`).
@@ -138,7 +140,7 @@ _FIELD: Final = replace(field_spec(OUTBOX_FIELD, dict[str, Sent], owner=Sent), h
 class DocumentOutbox:
     """The queue of one document's undelivered messages to other documents. Implements `runtime.Outbox`."""
 
-    __slots__ = ("_bytes", "_changed", "_journal", "_root", "_settings", "_waiting")
+    __slots__ = ("_bytes", "_changed", "_journal", "_resent", "_root", "_settings", "_waiting")
 
     def __init__(self, root: StateRoot, journal: Journal, settings: Settings) -> None:
         self._root = root
@@ -146,6 +148,8 @@ class DocumentOutbox:
         self._settings = settings
         self._waiting: dict[str, list[str]] | None = None
         """The item ids for each target, in order. Built lazily, and reset to None by a rollback."""
+        self._resent: dict[ItemId, str] = NO_ENTRIES
+        """The IDs in `_waiting` that do not follow from their items' positions."""
         self._bytes = 0
         """The total size of the items in `_waiting`."""
         self._changed: dict[str, None] | None = None
@@ -168,12 +172,19 @@ class DocumentOutbox:
         """Return `_waiting`, rebuilding it if necessary."""
         if self._waiting is None:
             self._waiting = {}
+            self._resent = NO_ENTRIES
             self._bytes = 0
             self._changed = None
             for id, sent in self._sent.items():
                 self._waiting.setdefault(sent.to, []).append(id)
+                self._note_id(id, sent)
                 self._bytes += _size_of(sent)
         return self._waiting
+
+    def _note_id(self, id: str, sent: Sent) -> None:
+        if id != made_id(sent.index, sent.number):
+            self._resent = self._resent or {}
+            self._resent[_position_of(sent)] = id
 
     def _write(self, to: str, more_bytes: int) -> dict[str, list[str]]:
         """Account for a change to a target's items, and return the index for the caller to update."""
@@ -191,8 +202,11 @@ class DocumentOutbox:
 
     # Called by handlers, through Command
 
-    def put(self, sent: Sent) -> str:
-        """Add an item and return its id. Exhausts the budget `outbox` if the outbox is full."""
+    def put(self, sent: Sent, earlier_id: str = "") -> str:
+        """Add an item and return its id. Exhausts the budget `outbox` if the outbox is full.
+
+        earlier_id: the ID of a message that is sent again. One that an import has made invalid is ignored.
+        """
         if not self._root.is_set(OUTBOX_FIELD):
             self._root.set(OUTBOX_FIELD, {})
         waiting = self._write(sent.to, _size_of(sent))
@@ -200,6 +214,9 @@ class DocumentOutbox:
             METER.exhaust("outbox")
         charge_items(len(sent.payload) + len(sent.defaults))
         id = made_id(sent.index, sent.number)
+        if earlier_id and 0 < made_by(earlier_id) < sent.index and earlier_id not in self._items:
+            id = earlier_id
+            self._note_id(id, sent)
         self._items[id] = sent
         waiting.setdefault(sent.to, []).append(id)
         return id
@@ -241,15 +258,22 @@ class DocumentOutbox:
 
     def has(self, item: ItemId) -> bool:
         """See runtime.Outbox."""
-        sent = self._items.get(made_id(*item[1:]))
-        return sent is not None and sent.epoch == item[0]
+        return self._id_of(item) is not None
 
     def find(self, item: ItemId) -> tuple[str, Sent]:
         """Return a pending item and its id. Raises NotArmed if it is not in the outbox."""
-        id = made_id(*item[1:])
-        if not self.has(item):
-            raise NotArmed(f"message {id} is not in the outbox")
+        id = self._id_of(item)
+        if id is None:
+            raise NotArmed(f"message {made_id(*item[1:])} is not in the outbox")
         return id, self._items[id]
+
+    def _id_of(self, item: ItemId) -> str | None:
+        id = made_id(*item[1:])
+        sent = self._items.get(id)
+        if sent is not None and _position_of(sent) == item:
+            return id
+        self._by_target()
+        return self._resent.get(item)
 
     def remove(self, id: str) -> None:
         """Remove an item whose result has arrived."""
@@ -257,6 +281,8 @@ class DocumentOutbox:
         sent = self._items[id]
         waiting = self._write(sent.to, -_size_of(sent))
         waiting[sent.to].remove(id)
+        if self._resent:
+            self._resent.pop(_position_of(sent), None)
         if not waiting[sent.to]:
             del waiting[sent.to]
         del self._items[id]
@@ -318,6 +344,10 @@ def _size_of(sent: Sent) -> int:
     return len(sent.payload) + len(sent.defaults) + ITEM_BYTES
 
 
+def _position_of(sent: Sent) -> ItemId:
+    return sent.epoch, sent.index, sent.number
+
+
 def _item_of(sent: Sent) -> Item:
-    at = (sent.epoch, sent.index, sent.number)
+    at = _position_of(sent)
     return Item(at, sent.to, sent.channel, sent.payload, sent.until, sent.creates, sent.hops, defaults=sent.defaults)

@@ -17,6 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.documents.execution import unattended
+from cluster.documents.failed_work import Failed, FailedWork
 from cluster.documents.runtime import Call, Code, Outcome, Withdrawals
 from cluster.errors import InvalidRequest, UnknownFailure
 from cluster.shard.apply.run import Run, check_usable
@@ -103,6 +104,19 @@ def dismiss(live: LiveDocument, run: Run) -> Outcome:
     """Forget a failure."""
     live.failed = live.failed.without(order_of(run.payload).position)
     return Outcome(Code.OK, b"null")
+
+
+def expose(live: LiveDocument, run: Run) -> None:
+    """Let a command see and withdraw its document's failures. A repeat does not see its own, like an alarm that fires."""
+    if not RULES[run.semantics].awaits_failures:
+        return
+    own = order_of(run.payload).position if run.command.kind == CommandKind.REPEAT else None
+    run.withdrawals = Withdrawals()
+    run.failed_work = FailedWork(
+        Failed(each.time_ms, each.call.cause, unattended.needed_handler(each.call))
+        for each in live.failed.kept
+        if each.position != own and unattended.is_cancellable(each.call)
+    )
 
 
 def record(live: LiveDocument, run: Run, outcome: Outcome) -> None:

@@ -60,9 +60,25 @@ class Bell(Loud, space="bell"):
 
     @on.message
     def stop(self, ctx: Command, what: str, fails: bool = False) -> int:
-        count = ctx.cancel({"ring": self.ring, "answered": self.answered, "heard": self.heard}.get(what, what))
+        count = ctx.cancel(self.named(what))
         assert not fails
         return count
+
+    @on.message
+    def do(self, ctx: Command, steps: list[tuple[str, str]]) -> list[int | None]:
+        results: list[int | None] = []
+        for verb, what in steps:
+            if verb == "set":
+                ctx.after(SECOND * 1000, self.ring, "tea", id=what)
+            elif verb == "cancel":
+                results.append(ctx.cancel(self.named(what)))
+            else:
+                due = ctx.due(self.named(what))
+                results.append(None if due is None else (due - ctx.now) // SECOND)
+        return results
+
+    def named(self, what: str) -> object:
+        return {"ring": self.ring, "answered": self.answered, "heard": self.heard}.get(what, what)
 
     @on.message
     def end(self, ctx: Command) -> None:
@@ -70,6 +86,8 @@ class Bell(Loud, space="bell"):
 
     @on.alarm
     def ring(self, ctx: Command, word: str) -> None:
+        if word == "again" and ctx.due(ctx.cause) is None:
+            ctx.after(SECOND * 1000, self.ring, word, id=ctx.cause)
         self.note(ctx, f"{ctx.cause} {word}")
 
     @on.answer

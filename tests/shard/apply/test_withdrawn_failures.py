@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from base64 import b64encode
 
 import msgspec
 import pytest
 
+from cluster.documents.execution.foreign_state import adopt_state
+from cluster.documents.handlers.outbox import made_by
 from cluster.errors import HandlerFailed, InvalidPayload, InvalidRequest, NotArmed, UnknownFailure
 from cluster.foundation.session.operations import Kind
 from cluster.shard.apply import endings, repeats
@@ -60,7 +63,7 @@ def test_a_cancellation_withdraws_the_failure_of_the_work_that_it_would_have_can
     bell.beside(cls, key="other")
     start(bell, work)
     assert len(causes(bell)) == 1
-    assert stop(bell, what) == (work == "every"), "a replay has no failures, so they cannot count"
+    assert stop(bell, what) == is_withdrawn
     assert len(causes(bell)) == (not is_withdrawn)
     assert is_replayed(bell)
 
@@ -77,6 +80,78 @@ def test_a_cancellation_takes_the_same_steps_with_and_without_failures(cls, monk
         stop(bell, "ring")
         assert bool(failed(bell)) == (version == 8)
     assert steps[:3] == steps[3:]
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_handler_sees_a_failed_alarm_as_overdue_and_so_does_its_replay(bell, seed):
+    chance = random.Random(seed)
+    start(bell, "alarm", count=4)
+    bell.advance(5 * SECOND)
+    due = {f"a{number}": -5 for number in range(4)}
+    for _ in range(4):
+        steps, expected = [], []
+        for verb in chance.choices(["due", "cancel", "set"], [4, 2, 1], k=4):
+            what = chance.choice(["a0", "a1", "a2", "a3", "a4", "a5" if verb == "set" else "ring"])
+            steps.append((verb, what))
+            matching = [id for id in due if what in (id, "ring")]
+            if verb == "set":
+                due[what] = 1000
+            elif verb == "due":
+                expected.append(min(map(due.get, matching), default=None))
+            else:
+                expected.append(len([due.pop(id) for id in matching]))
+        assert bell.visitor(ANN).do(steps=steps) == expected
+        assert causes(bell) == [id for id, seconds in due.items() if seconds < 0]
+        bell.restart()
+    assert is_replayed(bell)
+
+
+@pytest.mark.parametrize(("work", "what", "seconds"), [("every", "e", 1), ("ask", "answered", 0), ("send", "last", None)])
+def test_only_an_alarm_or_ask_that_would_not_run_again_is_overdue(cls, bell, work, what, seconds):
+    bell.beside(cls, key="other")
+    start(bell, work)
+    assert len(causes(bell)) == 1
+    assert bell.visitor(ANN).do(steps=[("due", bell.state["last"] if what == "last" else what)]) == [seconds]
+    assert is_replayed(bell)
+
+
+def test_neither_a_dismissed_failure_nor_the_one_that_is_being_repeated_is_pending(bell):
+    start(bell, "alarm", count=2, word="again")
+    bell.visitor(ANN).mend()
+    first, second = failed(bell).kept
+    order(bell, Kind.REPEAT, first)
+    order(bell, Kind.DISMISS, second)
+    assert bell.visitor(ANN).do(steps=[("due", "a0"), ("due", "a1")]) == [1000, None]
+    assert is_replayed(bell)
+
+
+@pytest.mark.parametrize("is_in_flight", [False, True])
+def test_a_message_that_is_sent_again_is_cancelled_by_its_original_id(cls, bell, is_in_flight):
+    other = bell.beside(cls, key="other")
+    start(bell, "send")
+    if is_in_flight:
+        other.visitor(ANN).mend()
+        bell.part(other)
+    order(bell, Kind.REPEAT, failed(bell).kept[0])
+    bell.restart()
+    assert causes(bell) == ([] if is_in_flight else [bell.state["last"]])
+
+    assert stop(bell, "last") == 1
+    bell.join()
+    bell.advance(10 * SECOND)
+    assert (causes(bell), other.state["calls"], len(bell.node.document(bell.document).instance.outbox)) == ([], [], 0)
+    assert is_replayed(bell)
+
+
+def test_a_late_result_of_a_message_is_not_taken_for_that_of_its_repeat(cls, bell):
+    other = bell.beside(cls, key="other")
+    start(bell, "send")
+    bell.part(other)
+    at = order(bell, Kind.REPEAT, failed(bell).kept[0])
+    live = bell.node.document(bell.document)
+    assert live.instance.outbox.has((at.epoch, at.index, 1))
+    assert not live.instance.outbox.has((at.epoch, made_by(bell.state["last"]), 1))
+    assert adopt_state(live.program, live.id, live.instance.dump())
 
 
 def test_setting_an_alarm_again_replaces_its_failure(bell):

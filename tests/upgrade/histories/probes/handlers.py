@@ -492,3 +492,21 @@ def probe_unknown_outcome():
     order = {"index": live.index, "code": live.code_hash.hex(), "state": b64encode(live.instance.dump()).decode()}
     one.node.operator(Kind.IMPORT, one.document._replace(key="c"), ANN, order)
     one.advance(timedelta(seconds=5))
+
+
+@releases(8, 8)
+def probe_resent_message():
+    source = """
+        class Payer(Document):
+            gate = anyone
+
+            @on.message
+            def pay(self, ctx: Command) -> None:
+                ctx.send(Payer.pay, "absent")
+        """
+    one = program(source).simulate(by=ANN, key="a")
+    one.visitor(ANN).pay()
+    one.advance(timedelta(seconds=1))
+    (failure,) = one.node.document(one.document).failed.kept
+    one.node.operator(Kind.REPEAT, one.document, ANN, {"position": failure.position})
+    one.advance(timedelta(seconds=1))
