@@ -8192,11 +8192,16 @@ class BarNodesRequest(_message.Message):
     CONTINUATIONS_FIELD_NUMBER: _builtins.int
     HAS_PLAN_FIELD_NUMBER: _builtins.int
     LINE_FIELD_NUMBER: _builtins.int
+    KNOWN_ACCESS_FIELD_NUMBER: _builtins.int
     has_plan: _builtins.bool
     """Whether `continuations` contains the complete plan. The call returns INVALID_REQUEST if this field is false."""
     line: _builtins.int
     """The number of the timeline that the plan starts, or 0. The node stores the highest such number and reports it in
     `Ceilings.line`, so that a later recovery exceeds it even if no replica of the timeline survives.
+    """
+    known_access: _builtins.bytes
+    """The merged `known_access` of the survivors. If the plan recovers the system shard, the node stores it and includes it in
+    later surveys, so that an interrupted recovery loses no revocation.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -8216,10 +8221,11 @@ class BarNodesRequest(_message.Message):
         continuations: _abc.Iterable[Global___Continuation] | None = ...,
         has_plan: _builtins.bool = ...,
         line: _builtins.int = ...,
+        known_access: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "line", b"line", "lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "known_access", b"known_access", "line", b"line", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

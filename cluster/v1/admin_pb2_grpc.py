@@ -950,7 +950,8 @@ class AdminServiceServicer:
 
     def RemoveAuthority(self, request, context):
         """Removes an authority. The authority's users can no longer authenticate, their streams close within one second, and their
-        roles are revoked.
+        roles are revoked. With an archive, this call and other revocations succeed only once the archive has them. Until then, they
+        return UNAVAILABLE and report the change as applied, and can be repeated.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -23,6 +23,7 @@ from cluster.shard.messages.divergence import Divergence
 from cluster.shard.recovery.surveys import NO_GAP, NOWHERE, Continuation, Extent
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Batch, Engine, Family
+from cluster.shard.system.known_access import KnownAccess
 
 STORE_BYTES = 16
 _META = Family.META
@@ -36,6 +37,7 @@ _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _AGREED = b"\x00agreed"
+_KNOWN_ACCESS = b"\x00known-access"
 _ENDED_TIMELINES = b"\x00ended-lines"
 _TIMELINE_CEILING = b"\x00line-ceiling"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
@@ -222,6 +224,19 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
         for each in continuations
     ]
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
+
+
+def known_access(engine: Engine) -> KnownAccess:
+    """Return the access that the last accepted recovery of the system shard has to keep. Raises StorageDamaged."""
+    stored = _get(engine, _KNOWN_ACCESS)
+    try:
+        return KnownAccess() if stored is None else msgspec.msgpack.decode(stored, type=KnownAccess)
+    except msgspec.DecodeError as error:
+        raise StorageDamaged(f"the revocations of the last recovery cannot be read: {error}") from error
+
+
+def remember_known_access(batch: Batch, known: KnownAccess) -> None:
+    _put(batch, _KNOWN_ACCESS, msgspec.msgpack.encode(known))
 
 
 def ended_timelines(engine: Engine) -> dict[ShardId, int]:

@@ -9,8 +9,9 @@ from tests.node.core.world import World
 from tests.node.restore.split_cluster import Cluster
 
 
+@pytest.mark.parametrize("is_interrupted", [False, True])
 @pytest.mark.parametrize(("protocol", "is_kept"), [(9, True), (8, False)])
-def test_removals_outlast_the_end_of_the_log_once_every_node_can_apply_them(protocol, is_kept):
+def test_removals_outlast_the_end_of_the_log_once_every_node_can_apply_them(protocol, is_kept, is_interrupted):
     world = World(registry=True)
     world.start("a", protocol=protocol)
     world.tell_system("access", {"do": "add_authority", "name": "acme"})
@@ -26,6 +27,12 @@ def test_removals_outlast_the_end_of_the_log_once_every_node_can_apply_them(prot
     world.run(500)
     assert survivor.metadata_sync.take(world.nodes["n2"].core.metadata.current)  # as from a peer
     lose(world, "n2", "n3")
+
+    if is_interrupted:
+        recover(world, "n2", "n3", steps=2)  # shard 0 continues, but has not recorded that
+        for number in range(5):  # the recovered log overtakes the survivor's copy of the metadata
+            world.tell_system_at("n1", "placement", {"frozen": number % 2 == 0})
+        assert (survivor.metadata.current.recoveries, len(survivor.metadata.current.access.grants)) == ((), 1)
 
     recover(world, "n2", "n3")
     after = survivor.metadata.current
