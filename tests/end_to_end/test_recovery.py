@@ -60,6 +60,24 @@ async def lose_all_but(live: LiveCluster, survivor: LocalNode, keys: list[str]) 
     await until(lambda: live.ask(survivor, "GetStatus"), "the survivor serves")
 
 
+@pytest.mark.slow
+async def test_a_recovery_without_further_options_keeps_the_writes_that_only_the_archive_has(tmp_path):
+    (archive := tmp_path / "archive").mkdir()
+    async with LiveCluster(tmp_path / "cluster", 3, shards=1, settings={"archive": str(archive)}) as live:
+        await live.deploy("counter", example("counter"))
+        n1, n2, n3 = live.nodes
+        async with live.client(n1, settings=Settings(operation_timeout_ms=60_000)) as client:
+            await client.create("counter", "a")
+            await client.send("counter", "a", "add", {"amount": 10})
+            await live.converged("counter", "a", 2)
+            await lose_all_but(live, n1, ["a"] * 9)
+            await dead(live, n2, n3)
+
+            done = await run_moot(live, "shards", "recover", "--unsafe", *LOST)
+            assert done.code == Exit.DONE, done.out
+            assert (await client.send("counter", "a", "add", {"amount": 1})).payload == b"101"
+
+
 @pytest.mark.extended
 async def test_one_of_three_nodes_recovers_all_shards_and_gets_new_replicas(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
