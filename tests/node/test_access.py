@@ -60,8 +60,9 @@ async def check_a_removed_authority_lets_nobody_in(operator: Client, address: st
         assert (await operator.admin("RemoveAuthority", name="staff", reason="stolen")).changed
         with pytest.raises(Unauthenticated, match="has removed the authority 'staff'"):
             await asyncio.wait_for(anext(watch), 20)
-    with pytest.raises(InvalidRequest, match="no authority 'staff'"):
-        await operator.admin("RemoveAuthority", name="staff")
+    assert not (await operator.admin("RemoveAuthority", name="staff")).changed
+    with pytest.raises(InvalidRequest, match="no authority 'stuff'"):
+        await operator.admin("RemoveAuthority", name="stuff")
     listed = await operator.admin("ListAccess")
     assert (list(listed.authorities), list(listed.grants), listed.changes[-1].reason) == ([], [], "stolen")
     with pytest.raises(InvalidRequest, match="cannot be reassigned to another issuer"):

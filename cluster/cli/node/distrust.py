@@ -23,7 +23,8 @@ def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     node or deployment may be a backdoor.
 
     Exit codes: 0 success. 1 fenced, but some nodes do not have the new secrets yet. 2 invalid usage. 3 no other node is
-    reachable. 4 rejected, nothing changed: a shard would lose its quorum. 5 outcome unknown.
+    reachable. 4 rejected, nothing changed: a shard would lose its quorum. 5 outcome unknown, or fenced but not yet archived:
+    retry.
 
     Example: moot node distrust n3 --reason "stolen from the car"
     """

@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster
+from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.consent import Consent, Digest, ask_with_consent
 from cluster.cli.output import Reason, changing, if_json, say, suggest
 from cluster.cli.space.commands import checked_space
@@ -139,7 +139,8 @@ def add(
 
     With --anonymous, a caller without a token acts as anyone@NAME. Use this for public pages and unsigned webhooks.
 
-    Exit codes: 0 added, or already present. 2 invalid usage or file. 3 no node is reachable. 4 rejected.
+    Exit codes: 0 added, or already present. 2 invalid usage or file. 3 no node is reachable. 4 rejected. 5 outcome unknown, or
+    changed but not yet archived: retry.
 
     Example: moot authority add staff --cluster; moot authority add acme --issuer https://login.example/ --audience chat
     """
@@ -229,11 +230,12 @@ def remove(
 
     Operators who are locked out can regain access on a node's machine with `moot --node-data DIR`.
 
-    Exit codes: 0 removed. 3 no node is reachable. 4 rejected: no such authority.
+    Exit codes: 0 removed, or already removed. 3 no node is reachable. 4 rejected: no such authority. 5 outcome unknown, or
+    removed but not yet archived: retry.
 
     Example: moot authority remove acme --reason "their keys were stolen"
     """
-    answer = cluster.ask("RemoveAuthority", name=name, reason=reason)
+    answer = run(ask_first(cluster.routes, "RemoveAuthority", name=name, reason=reason))
     if_json({"authority": name, "changed": answer.changed})
     say(f"the cluster no longer accepts users of {name}")
 

@@ -139,7 +139,7 @@ def rotate(
     If a secrets file was stolen, add --stolen. If a whole node or its disk was stolen, use `moot node distrust`.
 
     Exit codes: 0 all nodes have the new secrets. 1 some do not have them yet. 3 no node is reachable. 4 rejected. 5 outcome
-    unknown.
+    unknown, or stolen secrets are replaced but that is not yet archived: retry.
 
     Example: moot secrets rotate --reason "as every year"
     """

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from cluster.cli.cluster_calls import Cluster
+from cluster.cli.cluster_calls import Cluster, ask_first, run
 from cluster.cli.durations import length_ms
 from cluster.cli.output import Overwrite, Reason, changing, check_writable, command, if_json, note, say
 from cluster.cli.space.commands import checked_space
@@ -155,11 +155,12 @@ def revoke(
     Tokens issued later are valid, so if the user logs in at an identity provider, lock the account there first. Roles are not
     affected; see `moot access revoke`.
 
-    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected.
+    Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected. 5 outcome unknown, or revoked but not yet
+    archived: retry.
 
     Example: moot token revoke alice@staff --reason "lost her laptop"
     """
-    answer = cluster.ask("RevokeTokens", principal=principal, reason=reason)
+    answer = run(ask_first(cluster.routes, "RevokeTokens", principal=principal, reason=reason))
     if_json({"principal": principal, "issuer": answer.issuer})
     say(f"all existing tokens of {principal} are revoked")
     if answer.issuer:

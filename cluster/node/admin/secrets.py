@@ -15,10 +15,11 @@ from typing import Final
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.access import caller_of
 from cluster.gossip.messages import State
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.node.admin.access import decide, known_access, security_of
 from cluster.node.admin.context import AdminContext, RotatableSecrets, Row, wait_until
 from cluster.node.admin.node_calls import call_node
+from cluster.node.admin.spaces.archived_removals import await_archived
 from cluster.node.admin.status import voters_by_shard
 from cluster.node.membership.shared_secrets import lacks_secrets
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -38,6 +39,8 @@ RECENT_MAX: Final = 100
 async def rotate_secrets(context: AdminContext, request: Row) -> Row:
     """AdminService.RotateSecrets."""
     number = await replace_secrets(context, int(time.time()), {"stolen": request["stolen"], "reason": request["reason"]})
+    if request["stolen"]:  # otherwise a restore would accept the stolen secrets
+        await await_archived(context, SYSTEM_SHARD, "the secrets are replaced")
     return {
         "number": number,
         "clients_until_ms": _own_secrets(context).clients_until_s * 1000,
@@ -60,6 +63,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     changed |= own.number < known_access(context).secrets.safe_from  # an earlier rotation was lost with the node that made it
     if changed:
         await _replace(context, now_s, {"stolen": True, "distrusted": name, "reason": request["reason"]})
+    await await_archived(context, SYSTEM_SHARD, f"{name} is fenced")
 
     return {
         "changed": changed,

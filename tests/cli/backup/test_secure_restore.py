@@ -4,15 +4,12 @@ import asyncio
 import json
 import time
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
-from cluster.client import connect
 from cluster.errors import InvalidRequest, Unauthenticated, Unavailable, WrongCluster
 from cluster.foundation.access import Access, CurrentSecrets, NodeAccess
 from cluster.foundation.security.secrets import Secrets, SecretsDirectory
-from cluster.foundation.security.tokens import TokenSigner
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.admin.secrets import replace_secrets
 from cluster.node.membership.credentials import load_credentials
@@ -20,7 +17,7 @@ from cluster.node.membership.join_client import introduce_to
 from cluster.node.membership.restored import check_secrets
 from cluster.tools.local.examples import example
 from tests.cli.terminal import called
-from tests.node.membership.founding import a_cluster, comes, configured, context_of
+from tests.node.membership.founding import a_cluster, client_of, comes, configured, context_of, operator_of
 
 FIRST = Secrets.create()
 SECOND = FIRST.successor(1, 0)
@@ -52,16 +49,6 @@ def test_only_secrets_that_may_be_current_are_kept(archived, given, outcome):
 def test_a_time_needs_its_zone(command, at, tmp_path):
     refused = called("--address", "127.0.0.1:1", *command.split(), "--at", at, cwd=tmp_path)
     assert (refused.code, "has no time zone" in refused.err, ":00Z'" in refused.err) == (2, True, True)
-
-
-def client_of(node, token, secrets):
-    return connect(f"127.0.0.1:{node.config.client_port}", token=token, ca=secrets.authority.certificate_pem.decode())
-
-
-def operator_of(node):
-    secrets = load_credentials(Path(node.config.data_dir)).secrets
-    token = TokenSigner(secrets.token_key, node.storage.cluster_id.hex()).create("n1@node", 600, int(time.time()))
-    return client_of(node, token, secrets)
 
 
 async def await_archive(node):

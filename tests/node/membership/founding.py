@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+from cluster.client import connect
 from cluster.foundation.config import NodeConfig
 from cluster.foundation.security.invitation import Invitation
+from cluster.foundation.security.tokens import TokenSigner
 from cluster.node.admin import secrets as admin
 from cluster.node.membership import start_check
 from cluster.node.membership.bootstrap import Bootstrap, bootstrap
+from cluster.node.membership.credentials import load_credentials
 from cluster.node.node import Node
 from cluster.node.security import NodeSecurity
 from cluster.shard.map import nodes as registry
@@ -92,6 +96,18 @@ async def invite(node: Node, expires_ms: int = FAR_MS, made_with: bytes = b"") -
 def secrets_of(node: Node) -> NodeSecurity:
     assert node._security is not None
     return node._security
+
+
+def client_of(node, token, secrets, **options):
+    return connect(
+        f"127.0.0.1:{node.config.client_port}", token=token, ca=secrets.authority.certificate_pem.decode(), **options
+    )
+
+
+def operator_of(node, **options):
+    secrets = load_credentials(Path(node.config.data_dir)).secrets
+    token = TokenSigner(secrets.token_key, node.storage.cluster_id.hex()).create("n1@node", 600, int(time.time()))
+    return client_of(node, token, secrets, **options)
 
 
 def context_of(node: Node) -> Any:

@@ -1,7 +1,7 @@
-"""Confirms erasures and deletions of spaces once the archive has them, and predicts when their data leaves the archive.
+"""Confirms erasures, revocations and deletions of spaces once the archive has them, and predicts when removed data leaves it.
 
-Invariant: a call that removes data succeeds only if the cluster could be lost at that moment without a restore undoing the
-removal.
+Invariant: a call that removes data or access succeeds only if the cluster could be lost at that moment without a restore
+undoing the removal.
 """
 
 from __future__ import annotations

@@ -12,14 +12,14 @@ from cluster.node.core.archiving import uploads
 from cluster.node.core.archiving.confirmations import Confirmations
 from cluster.node.telemetry.metrics import _archive
 from cluster.tools.rpc.consent import consenting
-from tests.node.membership.founding import a_cluster, comes
+from tests.node.membership.founding import a_cluster, comes, operator_of
 
 pytestmark = pytest.mark.slow
 SOURCE = b"from cluster import Document, anyone\n\nclass Note(Document):\n    gate = anyone\n"
 
 
 @asynccontextmanager
-async def archived(tmp_path, monkeypatch):
+async def archived(tmp_path, monkeypatch, *, is_secure=False):
     """Yield a node with the document note/a. Its upload interval never ends during a test."""
     folder = tmp_path / "archive"
     folder.mkdir()
@@ -34,10 +34,13 @@ async def archived(tmp_path, monkeypatch):
             yield
         (tmp_path / "away").rename(folder)
 
-    async with (
-        a_cluster(tmp_path, placement="off", shard_count=1, archive=str(folder), archive_every_ms=600_000) as (node, _),
-        connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000) as client,
-    ):
+    def client_of(node):
+        if is_secure:
+            return operator_of(node, call_timeout_ms=60_000)
+        return connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme", call_timeout_ms=60_000)
+
+    settings = {"placement": "off", "shard_count": 1, "archive": str(folder), "archive_every_ms": 600_000}
+    async with a_cluster(tmp_path, init="secure" if is_secure else "on", **settings) as (node, _), client_of(node) as client:
 
         async def erase(reason="asked", history=False):
             return await client.admin("EraseDocument", document={"space": "note", "key": "a"}, reason=reason, history=history)
@@ -96,6 +99,36 @@ async def test_the_deletion_of_a_space_waits_for_the_archive(tmp_path, monkeypat
             deleted_at = site.node.core.replicas[0].applied
         assert (await site.client.admin("DeleteSpace", space="note")).archive_clear_ms
         assert site.node.core.replicas[0].archive.archived.through >= deleted_at
+
+
+async def test_a_revocation_waits_for_the_archive_and_a_grant_does_not(tmp_path, monkeypatch):
+    async with archived(tmp_path, monkeypatch, is_secure=True) as site:
+        admin = site.client.admin
+        system = site.node.core.replicas[0]
+        role = {"principal": "ann@staff", "role": "ROLE_OPERATOR"}
+        public = {"name": "public", "anonymous": True}
+        revocations = {
+            "RevokeRole": role,
+            "RevokeTokens": {"principal": "ann@staff"},
+            "AddAuthority": public | {"spaces": ["a"]},
+            "RemoveAuthority": {"name": "staff"},
+        }
+        with site.outage():
+            await admin("AddAuthority", name="staff")
+            await admin("AddAuthority", **public, spaces=["a", "b"])
+            await admin("GrantRole", **role)
+
+        for method, fields in revocations.items():
+            with site.outage():
+                await unconfirmed(admin(method, **fields))
+                revoked_at = system.applied
+            await admin(method, **fields)
+            assert system.archive.archived.through >= revoked_at
+
+        with site.outage():  # a client would lose its connection along with its token
+            await unconfirmed(
+                site.node.gateways.backend._admin.call("RotateSecrets", {"stolen": True, "reason": ""}, "n1@node")
+            )
 
 
 async def test_no_date_is_promised_while_deletions_fail(tmp_path, monkeypatch):
