@@ -126,9 +126,7 @@ async def test_a_revocation_waits_for_the_archive_and_a_grant_does_not(tmp_path,
             assert system.archive.archived.through >= revoked_at
 
         with site.outage():  # a client would lose its connection along with its token
-            await unconfirmed(
-                site.node.gateways.backend._admin.call("RotateSecrets", {"stolen": True, "reason": ""}, "n1@node")
-            )
+            await unconfirmed(site.node.gateways.backend.admin("RotateSecrets", {"stolen": True, "reason": ""}, "n1@node"))
 
 
 async def test_no_date_is_promised_while_deletions_fail(tmp_path, monkeypatch):
