@@ -3,6 +3,7 @@
 import { Awareness } from "y-protocols/awareness";
 import { PresenceBridge } from "./awareness.js";
 import { Synchronizer } from "./synchronizer.js";
+import { checkKeepsFormats } from "./updates.js";
 
 export class MootProvider {
   synced = false;
@@ -22,6 +23,7 @@ export class MootProvider {
   #isDestroyed = false;
 
   constructor(remote, doc, { awareness, connect = true } = {}) {
+    checkKeepsFormats();
     this.doc = doc;
     this.awareness = awareness ?? new Awareness(doc);
     this.#remote = remote;

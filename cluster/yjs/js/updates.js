@@ -46,6 +46,14 @@ function keepFormats(transaction) {
   transaction._needFormattingCleanup = false;
 }
 
+/** Throws if this version of Yjs ignores `keepFormats`. */
+export function checkKeepsFormats() {
+  new Y.Doc().transact((transaction) => {
+    if ("_needFormattingCleanup" in transaction) return;
+    throw new Error("This version of Yjs can lose formatting during concurrent edits. Install Yjs 13.6.3 or a later 13.x.");
+  });
+}
+
 /** Applies updates, given as bytes or base64, in one transaction. Nodes store whatever an editor sends, so some may be invalid. */
 export function applyValid(doc, updates, origin) {
   const applyAll = () => {

@@ -388,3 +388,13 @@ scenario("a new document with the same key does not receive the old content", as
   await until(() => ann.error?.name === "DocumentReplaced");
   assert.deepEqual([textOf(ann), ann.saved, (await remote.read()).last], ["old and unsaved", false, 0]);
 });
+
+scenario("a version of Yjs that would lose formatting is rejected", (room) => {
+  const doc = new Y.Doc(), remote = room.remote("ann"), { transact } = Y.Doc.prototype;
+  Y.Doc.prototype.transact = (run) => run({});
+  try {
+    assert.throws(() => room.provider(remote, doc), /can lose formatting/);
+  } finally {
+    Y.Doc.prototype.transact = transact;
+  }
+});
