@@ -168,8 +168,9 @@ class ChatDocument(Document):
         """Approve or deny a tool call. The last outstanding decision continues the reply.
 
         attempt: the `reply_attempt` of the view that showed the call, because a later call may have the same approval id.
+        A decision without it is refused.
         """
-        if approval not in self.approvals or attempt not in (0, self.reply_attempt):
+        if approval not in self.approvals or attempt != self.reply_attempt:
             raise UnknownApproval()
         self.approvals.remove(approval)
         message = self.messages[self.reply]

@@ -17,6 +17,10 @@ def answer(assistant, content="reply\n", approvals=()):
     assert assistant.finish_reply(attempt=assistant.claim_reply(), compacted=content, approvals=list(approvals))
 
 
+def decide(visitor, **decision):
+    return visitor.decide(attempt=visitor.view()["reply_attempt"], **decision)
+
+
 def rows(visitor, *names):
     view, found = visitor.view(), []
     id = view["reply"]

@@ -11,7 +11,7 @@ from cluster.documents.typescript.building import build
 from cluster.errors import PermissionDenied
 from cluster.replay.timeline import steps
 from cluster.simulate import load
-from tests.ai.chat_steps import CALL, REQUEST, answer, call, refusal, rows, visitors
+from tests.ai.chat_steps import CALL, REQUEST, answer, call, decide, refusal, rows, visitors
 from tests.editors.chat.project import chat_project
 from tests.restores import copies, has_timers, record_states, restore, saved
 
@@ -134,16 +134,16 @@ def test_each_open_approval_is_decided_once(chat):
     ann, bob, assistant = visitors(chat)
     reply = ann.say(id="1", text="pay")["id"]
     answer(assistant, "calls\n", ["a", "b"])
-    assert ann.decide(approval="a", approved=True) is None
+    assert decide(ann, approval="a", approved=True) is None
     for approval in ("a", "invented"):
-        assert refusal(bob.decide, approval=approval, approved=False) == "UnknownApproval"
-    assert bob.decide(approval="b", approved=False, reason="no") == {"id": reply, "attempt": 2}
+        assert refusal(bob.decide, approval=approval, approved=False, attempt=1) == "UnknownApproval"
+    assert decide(bob, approval="b", approved=False, reason="no") == {"id": reply, "attempt": 2}
     answer(assistant, "results\n", ["c"])
     content, decisions = rows(ann, "content", "decisions")[-1]
     assert content == "calls\nresults\n"
     assert [(each["id"], each["approved"], each["by"]) for each in decisions] == [("a", True, ann.who), ("b", False, bob.who)]
     ann.say(id="2", text="never mind")
-    assert refusal(ann.decide, approval="c", approved=True) == "UnknownApproval"
+    assert refusal(decide, visitor=ann, approval="c", approved=True) == "UnknownApproval"
 
 
 @pytest.mark.slow
@@ -202,7 +202,7 @@ def test_only_the_stored_form_of_a_reply_counts_toward_the_limit(chat, end):
     ann, _, assistant = visitors(chat)
     ann.say(id="1", text="hi")
     answer(assistant, "call\n", ["a"])
-    ann.decide(approval="a", approved=False)
+    decide(ann, approval="a", approved=False)
     attempt, batch = assistant.claim_reply(), "🙂" * 10_000 + "\n"
     count = STREAM_BYTES_MAX // len(batch.encode()) if end == "overflow" else 5
     assert all(assistant.append_reply(attempt=attempt, chunks=batch) for _ in range(count))
@@ -245,7 +245,8 @@ def test_a_decision_does_not_apply_to_a_later_call_with_the_same_id(chat):
     bob.regenerate(after="1")
     answer(assistant, "5000\n", ["call_0"])
     assert refusal(ann.decide, approval="call_0", approved=True, attempt=seen) == "UnknownApproval"
-    assert ann.decide(approval="call_0", approved=False, attempt=ann.view()["reply_attempt"])
+    assert refusal(ann.decide, approval="call_0", approved=True) == "UnknownApproval"
+    assert decide(ann, approval="call_0", approved=False)
 
 
 @pytest.mark.parametrize(
@@ -265,7 +266,7 @@ def test_a_reply_can_be_removed_only_if_no_tool_has_run(chat, chunks, decision, 
     ann.say(id="1", text="pay")
     answer(assistant, encode(chunks), ["a"])
     if decision is not None:
-        ann.decide(approval="a", approved=decision)
+        decide(ann, approval="a", approved=decision)
         ann.stop_reply()
     if has_run:
         before = ann.view()
@@ -295,8 +296,8 @@ def test_a_reply_can_be_removed_if_only_safe_tools_have_run(chat, content, is_re
     ann, _, assistant = visitors(chat)
     ann.say(id="1", text="find and pay")
     answer(assistant, content, ["granted", "denied", "open"])
-    ann.decide(approval="granted", approved=True)
-    ann.decide(approval="denied", approved=False)
+    decide(ann, approval="granted", approved=True)
+    decide(ann, approval="denied", approved=False)
     if is_removable:
         assert ann.regenerate(after="1")["attempt"] == 2
     else:

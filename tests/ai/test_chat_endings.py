@@ -56,8 +56,8 @@ def is_removable(content, **members):
     """Whether a reply with this content can be regenerated, after the user has granted one approval and denied another."""
     chat = PlainChat(**members)
     chat.call("finish_reply", attempt=chat.call("claim_reply"), compacted=content, approvals=["granted", "denied", "open"])
-    chat.call("decide", approval="granted", approved=True)
-    chat.call("decide", approval="denied", approved=False)
+    chat.call("decide", approval="granted", approved=True, attempt=chat.document.reply_attempt)
+    chat.call("decide", approval="denied", approved=False, attempt=chat.document.reply_attempt)
     try:
         chat.call("regenerate", after="1")
     except ToolHasRun:

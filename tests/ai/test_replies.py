@@ -145,7 +145,7 @@ def test_a_decision_continues_the_reply(chat, approved, state):
 
     ann = serve(chat, generate)
     ann.say(id="1", text="pay")
-    ann.decide(approval="approval", approved=approved, reason="Because.")
+    ann.decide(approval="approval", approved=approved, reason="Because.", attempt=1)
     assert last(ann) == ("done", "", "May I? Because.")
     assert [part["state"] for part in conversation(ann.view())[1]["parts"] if "toolCallId" in part] == [state]
 
@@ -238,7 +238,7 @@ def test_a_decision_does_not_approve_the_next_request_with_its_id(chat, has_resu
 
     ann = serve(chat, generate)
     ann.say(id="1", text="pay")
-    ann.decide(approval="approval", approved=True)
+    ann.decide(approval="approval", approved=True, attempt=1)
     part = conversation(ann.view())[-1]["parts"][-1]
     assert (part["state"], part["approval"], ann.view()["approvals"]) == (
         "approval-requested",

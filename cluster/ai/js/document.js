@@ -153,7 +153,7 @@ export function chatHandlers(chat, options) {
     returns: maybe(ChatReply),
     allow: mayChat,
     run(doc, ctx, { approval, approved, reason, attempt }) {
-      if (!doc.approvals.includes(approval) || (attempt !== 0 && attempt !== doc.reply_attempt)) throw new UnknownApproval();
+      if (!doc.approvals.includes(approval) || attempt !== doc.reply_attempt) throw new UnknownApproval();
       doc.approvals.splice(doc.approvals.indexOf(approval), 1);
       const message = doc.messages.get(doc.reply);
       doc.chat_bytes -= messageBytes(message);

@@ -53,7 +53,7 @@ def generate_chat(random, name):
             ["send", who, "stop_reply", {}],
             ["advance", random.choice([3, 15, 80])],
         ]
-        decision = ["send", random.choice(USERS), "decide", {"approval": "a", "approved": random.random() < 0.5}]
+        decision = ["decide", random.choice(USERS), random.random() < 0.5]
         steps += [["send", who, message, parameters], ["send", ASSISTANT, "claim_reply", {}]]
         steps += [*some(random, [["reply", "append_reply", {"chunks": chunks}]]), random.choice(endings)]
         steps += some(random, [decision], 0.8 if approvals else 0.1) + some(random, [["restart"]], 0.05)

@@ -84,6 +84,10 @@ class Calls:
     def reply(self, message, parameters):
         return self.send(ASSISTANT, message, {"attempt": self.visitors[ASSISTANT].view()["reply_attempt"], **parameters})
 
+    def decide(self, who, approved):
+        shown = self.visitors[ASSISTANT].view()["reply_attempt"]
+        return self.send(who, "decide", {"approval": "a", "approved": approved, "attempt": shown})
+
     def push(self, who, size):
         return self.visitors[who].push(data="A" * size)
 
