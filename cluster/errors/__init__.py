@@ -781,6 +781,7 @@ __all__ = [
     "CommandApplied",
     "ConfigurationInvalid",
     "ConnectionUnchanged",
+    "ConsentRequired",
     "DirectoryInUse",
     "DocumentDeleted",
     "DocumentExists",

@@ -43,6 +43,7 @@ views.contributions:decode_outline views.measures:Amount.add wasm.engine.compone
 wasm.engine.core_module:core_engine wasm.engine.instance_cache:InstanceCache._new
 wasm.engine.instance_cache:InstanceCache.call wasm.engine.pages:_pagemap wasm.engine.pages:pages_are_known
 wasm.source_map:_numbers state.record_redaction:redactor_of_record deploy.new_code:deployable views.contributions:unpin_outline
+runtime:Call.size_bytes
 """
 """Functions that publish only complete values, which do not depend on who computed them, or that never reach a pause point."""
 OBJECTS = """

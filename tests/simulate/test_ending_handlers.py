@@ -103,7 +103,9 @@ def test_any_handler_can_delete_its_document(define: Define, statement: str) -> 
     room.advance(timedelta(minutes=1))
     room.restart()
     assert not exists(room)
-    assert room.node.document(room.document).waiting.ended_ms, "the tombstone waits only for its purge"
+    waiting = room.node.document(room.document).waiting
+    assert waiting.failed is ("Room.close" in statement), "only messages to the deleted room fail"
+    assert waiting.failed or waiting.ended_ms, "the tombstone waits only for its purge"
     room.visitor("ann@acme").create()
     assert_ends_after(room, HOUR)
 

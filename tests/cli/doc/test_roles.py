@@ -117,7 +117,7 @@ def test_an_exported_history_replays_without_the_organization(home):
     assert moot(home, "doc replay t.json --json").json["chain"] == "verified"
 
 
-@pytest.mark.parametrize("command", ["show t.json", "diff t.json --from 1", "fork t.json --output seen.json"])
+@pytest.mark.parametrize("command", ["show t.json", "diff t.json --from 1", "fork t.json --output seen.json --force"])
 def test_a_past_view_needs_the_verdict_and_says_so(home, command):
     def result(options):
         done = moot(home, f"doc {command} {options} --json")

@@ -71,7 +71,7 @@ def test_a_check_counts_all_differences_and_shows_some_of_each_kind(
     lines = capsys.readouterr().out.splitlines()
     assert lines[1].split() == ["tally/one", "0", "1", "100"]
     assert lines[4].split() == ["tally/one", "1.101", "outcome", "add", "OK", "FAILED"]
-    assert "ValueError: broken" in lines
+    assert "    ValueError: broken" in lines
     assert lines[-1] == "and 71 more: --json has them all"
     found.counts["answer"] += 5
     print_differences([found], {}, [])

@@ -95,6 +95,7 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
                     "deployed_with": [],
                     "precedes_deployment": False,
                     "consent": "",
+                    "batch": "",
                 },
             )
         ]

@@ -119,7 +119,7 @@ def test_an_audit_finds_another_valid_value(kind):
 @every_scalar
 def test_a_csv_cell_is_imported(kind):
     decimal, date_order = Convention("numbers", "--decimal", "."), Convention("dates", "--date-order", "")
-    converter = ValueConverter(Conventions(decimal, date_order, Nulls(None), zone=None, unix_time="", years_from=None), ",")
+    converter = ValueConverter(Conventions(decimal, date_order, Nulls(None), zone=None, unix_time="", years_from=None))
     cell = Cell(json.dumps(kind.example).strip('"'), is_quoted=False)
     assert read(kind, converter.convert(1, Parameter("value", kind, required=True), cell)) == kind.from_json(kind.example)
 
