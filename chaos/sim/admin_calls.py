@@ -47,7 +47,6 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
 
     parts = SimpleNamespace(
         core=core,
-        caller=CALLER,
         ask=ask,
         ask_batch=ask_batch,
         cluster_id=core.context.cluster_id.hex(),

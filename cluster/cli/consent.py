@@ -72,17 +72,17 @@ class Consent:
         return sorted(flag for flag in needed if not getattr(self, flag.removeprefix("--").replace("-", "_")))
 
 
-def ask_with_consent(cluster: Cluster, method: str, consent: Consent, who: str = "", /, **fields: Any) -> Any:
+def ask_with_consent(cluster: Cluster, method: str, consent: Consent, /, **fields: Any) -> Any:
     """Make an admin call that rarely has effects, and return its response. Raises like `obtain_consent`."""
     if not consent.digest:
         try:
-            return cluster.ask(method, who, **fields)
+            return cluster.ask(method, **fields)
         except ConsentRequired:
             pass  # an error has no room for a long plan
 
     plan = fetch_plan(cluster, method, **fields)
     obtain_consent([plan], consent)
-    return cluster.ask(method, who, **fields, consent=plan.digest)
+    return cluster.ask(method, **fields, consent=plan.digest)
 
 
 def fetch_plan(cluster: Cluster, method: str, /, **fields: Any) -> Plan:

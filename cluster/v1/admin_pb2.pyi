@@ -3510,7 +3510,6 @@ class GetPlanRequest(_message.Message):
     CONFIGURE_SPACE_FIELD_NUMBER: _builtins.int
     ADD_AUTHORITY_FIELD_NUMBER: _builtins.int
     GIVE_UP_RETIRED_COPIES_FIELD_NUMBER: _builtins.int
-    ERASE_DOCUMENT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def deploy_space(self) -> Global___DeploySpaceRequest:
         """A deployment."""
@@ -3535,10 +3534,6 @@ class GetPlanRequest(_message.Message):
     def give_up_retired_copies(self) -> Global___GiveUpRetiredCopiesRequest:
         """The deletion of retired copies."""
 
-    @_builtins.property
-    def erase_document(self) -> Global___EraseDocumentRequest:
-        """An erasure."""
-
     def __init__(
         self,
         *,
@@ -3548,13 +3543,12 @@ class GetPlanRequest(_message.Message):
         configure_space: Global___ConfigureSpaceRequest | None = ...,
         add_authority: Global___AddAuthorityRequest | None = ...,
         give_up_retired_copies: Global___GiveUpRetiredCopiesRequest | None = ...,
-        erase_document: Global___EraseDocumentRequest | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "erase_document", b"erase_document", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "erase_document", b"erase_document", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_call: _TypeAlias = _typing.Literal["deploy_space", "rollback_space", "delete_space", "configure_space", "add_authority", "give_up_retired_copies", "erase_document"]  # noqa: Y015
+    _WhichOneofReturnType_call: _TypeAlias = _typing.Literal["deploy_space", "rollback_space", "delete_space", "configure_space", "add_authority", "give_up_retired_copies"]  # noqa: Y015
     _WhichOneofArgType_call: _TypeAlias = _typing.Literal["call", b"call"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_call) -> _WhichOneofReturnType_call | None: ...
 
@@ -6077,13 +6071,10 @@ class EraseDocumentRequest(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
-    CONSENT_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """The reason, which is recorded in the history and is not erased. 1 to 1024 bytes."""
     history: _builtins.bool
     """If true, the document keeps its current state, and only its history and its stored responses to clients are erased."""
-    consent: _builtins.str
-    """The digest of the plan that the caller accepts. See GetPlan."""
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -6094,11 +6085,10 @@ class EraseDocumentRequest(_message.Message):
         document: _documents_pb2.Document | None = ...,
         reason: _builtins.str = ...,
         history: _builtins.bool = ...,
-        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "document", b"document", "history", b"history", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "history", b"history", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

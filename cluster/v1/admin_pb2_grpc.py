@@ -876,8 +876,6 @@ class AdminServiceServicer:
 
         With an archive, the call succeeds only once the archive has the erasure. After a few seconds, it returns UNAVAILABLE with
         `applied` set to `yes`. Repeating it with the same reason within a day then only waits again, even if the key was reused.
-
-        Erasing a whole document frees its key. That needs consent if its space decides on access to other documents.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

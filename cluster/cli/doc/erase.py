@@ -8,7 +8,6 @@ import typer
 
 from cluster.cli.backup.expiry import expiry_json, warn_of_store
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
-from cluster.cli.consent import Consent, Digest, ask_with_consent
 from cluster.cli.doc.commands import Address, position_json, removing
 from cluster.cli.output import changing, if_json, say, suggest
 from cluster.foundation.humanize import day, moment
@@ -21,8 +20,6 @@ def erase(
     document: Address,
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")],
     history: Annotated[bool, typer.Option("--history", help="Erase only the history, and keep the current state.")] = False,
-    force: Annotated[bool, typer.Option("--force", help="Accept that a key which decides on access is freed.")] = False,
-    consent: Digest = "",
     who: AsPrincipal = "",
 ) -> None:
     """Permanently erase a document and all its content.
@@ -31,8 +28,9 @@ def erase(
     code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
     The key itself and the record of the erasure are removed a day later, unless the key is reused.
 
-    If the space decides on access to other documents, the command asks first, because whoever creates the key afterward decides
-    for the documents that still name it. To keep the key retired, delete the document and erase it with --history.
+    If the space decides on access to other documents, the key stays retired only for that day. Whoever creates it afterward
+    decides for the documents that still name it, so erase those too. Or delete the document and erase it with --history,
+    which keeps its key retired.
 
     With --history, only the history and the digests of accepted claims are erased. The document keeps running, and
     clients stay connected.
@@ -44,15 +42,14 @@ def erase(
     the command with the same reason within a day. It then only waits again, even if the key has been reused.
 
     Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the key was never used,
-    its replicas have diverged, or consent is missing. 5 outcome unknown, or erased but not yet archived: retry.
+    or its replicas have diverged. 5 outcome unknown, or erased but not yet archived: retry.
 
     Example: moot doc erase chat/ann --reason "she asked for it, #12"
     """
     target = document_of(document)
     named = {"space": target.space, "key": target.key}
-    given = Consent(f"Erase {target}?", digest=consent, force=force)
     with removing(target):
-        answer = ask_with_consent(cluster, "EraseDocument", given, who, document=named, reason=reason, history=history)
+        answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
 
     position = Position(answer.position.epoch, answer.position.index)
     disks = day(answer.disks_clear_ms)

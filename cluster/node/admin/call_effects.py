@@ -57,7 +57,6 @@ CALLS: Final = {
             "Lifts the restrictions that it omits, or revives the tokens of a removed authority. A request names what it adds",
         ),
         GiveUpRetiredCopies=("shards retired give-up", "Deletes copies whose data may exist nowhere else"),
-        EraseDocument=("doc erase", "Frees a key that decides on access to other documents. A request names what it erases"),
     ),
     **_rows(
         Safeguard.DOCUMENT_PLAN,
@@ -81,6 +80,7 @@ CALLS: Final = {
     ),
     **_rows(
         Safeguard.NAMED,
+        EraseDocument=("doc erase", "Erases one document, or its history"),
         RepairDocument=("doc repair", "Patches one document, whose history keeps the earlier state"),
         ThawDocument=("doc thaw", "Replaces the diverged copies of one document with the given one"),
         ResolveFailure=("doc failures", "Repeats or dismisses one failed command"),

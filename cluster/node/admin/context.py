@@ -132,7 +132,6 @@ class AdminContext:
     node_metrics: see `cluster.node.telemetry.metrics`.
     times: the latency of client calls.
     packets: the TCP packet counts for each peer.
-    caller: the principal of the current call.
     streams, streams_max: the open streams of each principal on this node, and the limit on their number per principal.
     expiries: returns the expiry time of each credential, in Unix seconds.
     settings: this node's settings as strings, without secrets.
@@ -169,7 +168,6 @@ class AdminContext:
     node_metrics: Callable[[], Awaitable[Mapping[str, float]]] = no_metrics
     times: LatencyHistogram = field(default_factory=LatencyHistogram)
     packets: PeerPackets = field(default_factory=lambda: PeerPackets(dict))
-    caller: str = ""
     streams: Callable[[], Mapping[str, int]] = dict
     streams_max: int = 0
     expiries: Callable[[], Mapping[str, float]] = dict

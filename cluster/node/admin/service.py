@@ -74,7 +74,6 @@ PLANNED: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Prepared]]]] = 
     "ConfigureSpace": settings.prepare_settings,
     "AddAuthority": access.prepare_authority,
     "GiveUpRetiredCopies": retired_copies.prepare_giving_up,
-    "EraseDocument": documents.prepare_erasure,
 }
 """The methods that can need consent (`cluster.node.admin.plans`)."""
 
@@ -143,6 +142,7 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "ImportDocuments": imports.import_documents,
     "ForkDocument": copies.fork_document,
     "RestoreDocument": copies.restore_document,
+    "EraseDocument": documents.erase_document,
     "ResolveFailure": failures.resolve_failure,
     "RecordRecovery": recovery.record_recovery,
     "GetBundle": access.get_bundle,
@@ -182,9 +182,7 @@ class AdminService:
 
     async def call(self, method: str, request: Row, principal: str) -> Row:
         """Run a method of AdminService for a principal. Raises ClusterError."""
-        context = replace(
-            self._context, caller=principal, system_document=self._context.system_document.on_behalf_of(principal)
-        )
+        context = replace(self._context, system_document=self._context.system_document.on_behalf_of(principal))
         if method in PLANNED:
             prepared = await PLANNED[method](context, request)
             return await prepared.run(request.get("consent", ""))  # a gateway of release 0.8 omits the field

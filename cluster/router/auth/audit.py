@@ -76,10 +76,9 @@ def admin_call(who: str, address: str, method: str, request: dict[str, Any], out
     """Log one AdminService call. `outcome` is `ok` or the reason of the error."""
     if outcome == "ok" and method in REPEATED and not _LOOKS.is_new((who, address, method), time.monotonic()):
         return
-    erases = method == "EraseDocument" or bool(request.get("erase_document"))
     if method == "GetPlan":
         request = next(filter(None, request.values()), {})
-    if erases and request.get("document") and not request.get("history"):
+    if method == "EraseDocument" and request.get("document") and not request.get("history"):
         request = {"space": request["document"]["space"]}  # the key may be personal data
     if outcome == PermissionDenied.reason:
         _write_refusal(who, address, method, target_of(request), outcome)

@@ -115,7 +115,6 @@ PLANNED_FIELDS: Final = {
     "ConfigureSpace": "configure_space",
     "AddAuthority": "add_authority",
     "GiveUpRetiredCopies": "give_up_retired_copies",
-    "EraseDocument": "erase_document",
 }
 """The field of `GetPlanRequest` for each method that can need consent."""
 

@@ -7,9 +7,8 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import Applied, ConsentRequired, Unavailable, UnknownDocument
+from cluster.errors import Applied, Unavailable, UnknownDocument
 from cluster.shard.archive.names import DAY_MS
-from tests.cli.plans import planned
 from tests.cli.scripted import ScriptedNode, typed
 from tests.cli.stub_cluster import StubCluster
 
@@ -44,16 +43,6 @@ async def test_an_erasure_that_is_not_archived_fails_and_asks_for_a_retry(node: 
     done = await typed(node, tmp_path, "doc", "erase", "chat/ann", "--reason", "#12")
     assert (done.code, len(node.asked("EraseDocument"))) == (5, 1)
     assert all(words in done.err for words in ("not yet archived", "state was changed", "retry the request"))
-
-
-@pytest.mark.parametrize(("flags", "code"), [([], 4), (["--force"], 0)])
-async def test_a_script_frees_a_retired_key_only_with_force(node, tmp_path, flags, code):
-    node.answers["EraseDocument"] = [ConsentRequired("this operation needs your consent"), {"disks_clear_ms": DAY_MS}]
-    node.answers["GetPlan"] = [planned(access=["the key is freed"])]
-    done = await typed(node, tmp_path, "doc", "erase", "orgs/acme", "--reason", "#12", *flags)
-    assert done.code == code, done.err
-    assert "the key is freed" in done.out + done.err
-    assert any(each["consent"] for each in node.asked("EraseDocument")) == bool(flags)
 
 
 @pytest.mark.parametrize("words", ["doc erase chat/typo --reason r", "doc delete chat/typo"])

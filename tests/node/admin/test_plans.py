@@ -11,8 +11,6 @@ from cluster.router.auth.roles import PLANNED_FIELDS, check_role
 from cluster.tools.rpc.consent import consenting
 from tests.node.admin.full_requests import full_request
 from tests.node.admin.simulated_service import Admin
-from tests.node.core.roles.help_desk import code_of
-from tests.node.core.roles.teams import ROLE, TEAM
 
 NOTE = """
 from datetime import timedelta
@@ -142,20 +140,3 @@ def test_a_plan_needs_the_role_of_its_call():
     for other in ({"rollback_space": {"space": "chat"}}, {"delete_space": {"space": "note"}}, {}):
         with pytest.raises(PermissionDenied):
             check_role(access, "owen@staff", "GetPlan", full_request("GetPlan", **other))
-
-
-async def test_an_erasure_needs_consent_only_if_it_frees_a_key_that_decides_on_access():
-    admin = Admin()
-    for space, name in {"teams": "Team", "notes": "Note"}.items():
-        await admin.call("DeploySpace", space=space, bundle=code_of(name, TEAM + ROLE))
-        admin.client.result(Kind.CREATE, "acme", space=space)
-    team, note = ({"document": {"space": space, "key": "acme"}, "reason": "asked"} for space in ("teams", "notes"))
-    await admin.call("EraseDocument", **note)
-    await admin.call("EraseDocument", **team, history=True)
-
-    with pytest.raises(ConsentRequired, match="the key is freed"):
-        await admin.call("EraseDocument", **team)
-    assert not (await admin.call("InspectDocument", document=team["document"]))["deleted"]
-
-    await admin.call("EraseDocument", **team, consent=await digest_of(admin, "EraseDocument", team))
-    assert (await admin.call("InspectDocument", document=team["document"]))["deleted"]

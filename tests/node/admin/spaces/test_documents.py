@@ -125,10 +125,8 @@ async def test_the_key_goes_unless_only_the_history_is_erased(history: bool) -> 
     async def ask(operation: Operation, timeout_ms: float) -> Reply:
         return Reply(operation.id)
 
-    core = Mock(archiver=None, metadata=Mock(retiring=()))
-    context = Mock(cluster_id="", caller="root@acme", ask=ask, archive_days=None, core=core, wall_ms=int)
-    prepared = await documents.prepare_erasure(context, {"document": DOCUMENT, "history": history, "reason": ""})
-    erased = await prepared.run()
+    context = Mock(ask=ask, archive_days=None, core=Mock(archiver=None), wall_ms=int)
+    erased = await documents.erase_document(context, {"document": DOCUMENT, "history": history, "reason": ""}, "root@acme")
     assert ("key_clear_ms" in erased) is not history
 
 
