@@ -107,6 +107,7 @@ NOT_REACHED = {
         "EXTENDED_FIELD_TYPES in OrderedSetType.__init__",
         "check_newer(EXTENDED_MANIFESTS) in *",
         "check_newer(GUARDED_RESULTS) in GuestFunction._do",
+        "charge_since(GUARDED_RESULTS) in _with_current_version",
         "REPEATED_NAMES in Routes.check",
         "CHECKED_PARTS in _text_of",
         "ABSTENTIONS in as_logged",
