@@ -80,7 +80,7 @@ def check_expiry(live: LiveDocument, run: Run) -> None:
     # The leader checks this too, but a command that was logged in the meantime may have added a debt.
     if RULES[run.semantics].awaits_debts and has_debts(live):
         raise NotArmed(f"{live.id} still owes an answer, an undo or a message")
-    if RULES[run.semantics].awaits_failures and live.failed:
+    if RULES[run.semantics].awaits_failures and live.failed.kept:  # the tombstone takes over a mere count
         raise NotArmed(f"{live.id} has failed commands")
 
 

@@ -104,7 +104,7 @@ class Expiry:
         space = self._metadata.find_space(live.id.space)
         if space is not None and next_code(space, live.id.key, live, self._metadata.unlisted, self._programs) is not None:
             return None
-        if space is None or _cannot_upgrade(live, space) or live.failed:
+        if space is None or _cannot_upgrade(live, space) or live.failed.kept:
             return endings.renewal(live, time_ms)
         # Most debts are settled in a moment. Restarting the period now would keep a document whose alarms send messages.
         return None if endings.has_debts(live) else endings.expiry(live)
