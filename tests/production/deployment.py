@@ -12,7 +12,7 @@ from tests.deploy.files import unit
 from tests.end_to_end.hosts import Hosts
 from tests.production.certificates import Authority
 from tests.production.machines import BALANCER, HERE, NUMBERS, PATIENCE_S, PROVIDER, Machine
-from tests.production.manual import CHECKLIST, DEPLOYING, METRICS, SECURITY, WORKERS, block, command
+from tests.production.manual import DEPLOYING, METRICS, SECURITY, WORKERS, block, command
 from tests.production.monitoring import Prometheus
 from tests.production.nodes import Nodes
 
@@ -38,7 +38,7 @@ class Site:
         self.laptop.run("moot npm-package ../node_modules/moot-client")
 
         self.nodes.create()
-        self.nodes.operate(f"{command(CHECKLIST, 'moot space deploy --check')} notes ../worker/notes")
+        self.nodes.operate("moot space deploy --check notes ../worker/notes")
         self.nodes.operate("moot space deploy notes ../worker/notes")
         self.nodes.operate(command(DEPLOYING, "moot --node-data n1 authority add"))
         self._issue_direct_context()

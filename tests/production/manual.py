@@ -6,7 +6,6 @@ from tests.manual.pages import ROOT, blocks
 
 DEPLOYING = "deploy/README.md"
 BACKUP = "docs/backup.md"
-CHECKLIST = "docs/production.md"
 METRICS = "docs/metrics.md"
 OPERATIONS = "docs/operations.md"
 ORGANIZATIONS = "docs/authoring/organizations.md"
