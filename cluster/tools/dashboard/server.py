@@ -35,9 +35,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
+from cluster.errors import ClusterError, ConsentRequired, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
 from cluster.foundation.decoding import UNDECODABLE
-from cluster.foundation.suggestions import split_at_commands
+from cluster.foundation.suggestions import command_line, split_at_commands
 from cluster.ids import DocumentId, Principal, check_space
 from cluster.router.http.guard import Guard, Site
 from cluster.router.http.responses.errors import STATUSES
@@ -311,7 +311,11 @@ class DashboardServer:
         if isinstance(result, dict) and "error" in result:
             failed = result["error"]
             what = f"{failed['message']}; {failed['state']}" if failed["state"] else failed["message"]
-            body = {"reason": failed["reason"], "message": what, "next": parts_of(failed["next"]), "details": failed["details"]}
+            step = parts_of(failed["next"])
+            if failed["reason"] == ConsentRequired.reason and (digest := failed["details"].get("digest")):
+                words = [*actions.command(order.action, order.fields), "--consent", digest]
+                step = self._step(f"to accept this plan, run: {command_line(words)}")
+            body = {"reason": failed["reason"], "message": what, "next": step, "details": failed["details"]}
             return JSONResponse({"error": body}, status_code=409)
         return JSONResponse({"told": result})
 

@@ -82,6 +82,16 @@ async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")
 
 
+async def test_an_action_that_needs_consent_shows_the_command_that_gives_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    refusal = {"reason": "CONSENT_REQUIRED", "message": "eve is back", "state": "", "next": "", "details": {"digest": "1f"}}
+    monkeypatch.setattr(Actions, "run", AsyncMock(return_value={"error": refusal}))
+    order = {"action": "back", "fields": {**DOCUMENT, "position": "1.2", "reason": "undo"}}
+    async with dashboard(lambda: NOWHERE.routes, actions=Actions()) as page:
+        error = (await page.post("/api/do", order)).json["error"]
+    assert error["message"] == "eve is back"
+    assert error["next"][-1] == {"command": "moot doc repair 'chat/50% off' --back-to 1.2 --reason=undo --consent 1f"}
+
+
 async def test_an_action_that_is_not_utf_8_is_an_invalid_request() -> None:
     request = AsyncMock()
     request.body.return_value = b'{"action": "\xff", "fields": {}}'

@@ -176,6 +176,22 @@ async def test_the_form_of_a_constructor_comes_before_a_document_that_its_first_
         assert tab.complaints == []
 
 
+async def test_a_save_that_drops_values_is_deployed_by_the_button(tmp_path: Path) -> None:
+    path = tmp_path / "stock.py"
+    path.write_text(STOCK)
+    async with serving(path) as page, browsing(f"http://127.0.0.1:{page.port}/?as=alice&as=ben", tmp_path) as tab:
+        await tab.press(0, "Create the document")
+        await tab.press(0, "add", name="tea", place="shelf", state="fresh")
+        await tab.until("viewer(0).querySelector('.view').innerText.includes('tea')")
+        assert not await tab.run("consent.checkVisibility()")
+
+        path.write_text(STOCK.replace("items", "things"))
+        await tab.until("consent.checkVisibility() && findings.innerText.includes('items was removed')")
+        await tab.run("consent.click()")
+        await tab.until("findings.hidden && viewer(0).querySelector('.view').innerText.includes('things')")
+        assert tab.complaints == []
+
+
 async def test_a_page_recovers_if_its_first_request_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "errands.py"
     shutil.copy(ERRANDS, path)
