@@ -173,7 +173,8 @@ class Proposer:
             )
         replica.proposer.batcher.proposed_floors = merge_floors(replica.proposer.batcher.proposed_floors, floors)
         self._advance_time()
-        return replica.proposer.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
+        commands = [purges.command(each, is_erased=bool(record.erased_ms and record.epoch)) for each, record in records.items()]
+        return replica.proposer.propose_now(commands, self._clock(), self._turn) is not None
 
     def _advance_time(self) -> None:
         """Give the next entry the current time. With that of the previous entry, a restore to a time in between would purge."""

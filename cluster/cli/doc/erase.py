@@ -28,9 +28,8 @@ def erase(
     code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
     The key itself and the record of the erasure are removed a day later, unless the key is reused.
 
-    If the space decides on access to other documents, the key stays retired only for that day. Whoever creates it afterward
-    decides for the documents that still name it, so erase those too. Or delete the document and erase it with --history,
-    which keeps its key retired.
+    A hash of the key remains, so that no import recreates the document without consent. If the space decides on access to other
+    documents, the key stays retired.
 
     With --history, only the history and the digests of accepted claims are erased. The document keeps running, and
     clients stay connected.

@@ -157,6 +157,7 @@ def reload(live: LiveDocument, body: bytes, program: Program) -> bool:
     live.sessions = SessionTable(record.sessions)
     live.take_sent(record)
     live.imported = record.imported
+    live.overdue_ms = record.overdue_ms
     live.created_epoch = record.created_epoch
     live.pack = ""
     live.last_row = None

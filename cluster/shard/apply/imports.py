@@ -185,7 +185,8 @@ def run(live: LiveDocument, run: Run) -> Outcome:
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
     _adopt_failures(live, order.failed)
-    live.overdue_ms = run.now_ms
+    if RULES[run.semantics].holds_imports and live.due_ms is not None and live.due_ms <= run.now_ms:
+        live.overdue_ms = run.now_ms
     return Outcome(Code.OK, b"null", writes=live.imported)
 
 

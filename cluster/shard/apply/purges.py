@@ -18,7 +18,15 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
 from cluster.shard.model.entries import CommandKind, Entry, LogCommand, floors_of
 from cluster.shard.model.epochs import epoch_after
-from cluster.shard.model.purge_summary import NO_FLOOR, PurgeBounds, PurgeRecord, merge_floors
+from cluster.shard.model.purge_summary import (
+    NO_FLOOR,
+    Markers,
+    PurgeBounds,
+    PurgeRecord,
+    marker_of,
+    merge_floors,
+    merge_markers,
+)
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
@@ -29,9 +37,10 @@ PURGER: Final = str(Principal("purge", "moot"))
 _PURGE: Final = int(CommandKind.PURGE)
 
 
-def command(document: DocumentId) -> LogCommand:
-    """Build the command that purges a document."""
-    return LogCommand(_PURGE, *document, "", b"", PURGER, b"", 0, 0, b"")
+def command(document: DocumentId, *, is_erased: bool = False) -> LogCommand:
+    """Build the command that purges a document. The payload is its marker, if it is to leave one."""
+    marker = marker_of(document) if is_erased else b""
+    return LogCommand(_PURGE, *document, "", marker, PURGER, b"", 0, 0, b"")
 
 
 def floor_of(record: DocumentCheckpoint, lineage: Lineage, *, deleted: bool) -> PurgeBounds:
@@ -62,8 +71,19 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
         if blank.id.space not in deleted:
             delete = history.delete if blank.id in cached else history.delete_written
             delete(batch, blank.id)
-    cache.note_purged(PurgeRecord(merge_floors(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
+    unswept = tuple(sorted({*note.unswept, *deleted}))
+    markers = merge_markers(note.erased, _markers_in(entry))
+    erased = {space: each for space, each in markers.items() if space not in deleted}
+    cache.note_purged(PurgeRecord(merge_floors(note.floors, floors), index, unswept, erased), batch)
     return blanks
+
+
+def _markers_in(entry: Entry) -> Markers:
+    markers: Markers = {}
+    for each in entry.commands:
+        if each.payload:
+            markers[each.space] = markers.get(each.space, b"") + each.payload
+    return markers
 
 
 def start_from_floor(live: LiveDocument, floors: Mapping[str, PurgeBounds]) -> None:

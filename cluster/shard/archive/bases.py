@@ -47,6 +47,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all commands before this time,
     which may be later than `now_ms` if the shard was idle.
     codes: the hashes of the bundles that the base needs, for audits; empty before release 0.4.
+    erased: the markers of each space (`cluster.shard.model.purge_summary`); empty before release 0.9.
     """
 
     objects: int
@@ -60,6 +61,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     lines: tuple[int, ...] = ()
     began_ms: int = 0
     codes: tuple[bytes, ...] = ()
+    erased: tuple[tuple[str, bytes], ...] = ()
 
     @property
     def lineage(self) -> Lineage:

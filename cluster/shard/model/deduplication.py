@@ -24,7 +24,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from cluster.documents.runtime import ItemId
+from cluster.documents.runtime import LOST, ItemId
 from cluster.shard.model.outbox_queries import Fence
 
 MEMORY_BYTES: Final = 512
@@ -96,6 +96,12 @@ class DedupTable:
         for sender in gone:
             del self._last[sender]
         self.forgets += bool(gone)
+
+    def forget_answers(self) -> None:
+        """Drop the responses that have content. A sender that still lacks one learns only that the outcome is unknown."""
+        for known in list(self._last.values()):
+            if known.answer not in (b"", b"null"):
+                self._last[known.sender] = DedupEntry(known.sender, known.item, LOST, b"")
 
     def quietest(self, first: int, count: int) -> list[DedupEntry]:
         """Return up to `count` of the least recently active senders, skipping the `first` ones."""

@@ -1,6 +1,7 @@
 """The summary that a shard keeps of its purged documents, in place of their tombstones (`cluster.shard.apply.purges`).
 
-Any key without a checkpoint may have been purged, so every new document of a space starts from the space's floor.
+Any key without a checkpoint may have been purged, so every new document of a space starts from the space's floor. An erased
+document also leaves a marker, a hash of its name, by which the leader recognizes an attempt to create it again.
 
 Invariant: a command's outcome depends only on the floor in its own entry, never on the replica's stored floors. Those can be
 ahead of the log after a snapshot or a restart.
@@ -9,9 +10,19 @@ ahead of the log after a snapshot or a restart.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from hashlib import blake2b
 from typing import Final
 
 from msgspec import Struct
+
+from cluster.ids import DocumentId
+
+MARKER_BYTES: Final = 8
+MARKERS_MAX: Final = 16_384
+"""How many markers a shard keeps for each space. Every purge rewrites them, so they are limited to the newest."""
+
+Markers = dict[str, bytes]
+"""The concatenated markers of each space, oldest first."""
 
 
 class PurgeBounds(Struct, frozen=True, array_like=True):
@@ -43,17 +54,42 @@ def merge_floors(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBou
     return {**floors, **{space: floors.get(space, NO_FLOOR).merge(floor) for space, floor in later.items()}}
 
 
+def marker_of(document: DocumentId) -> bytes:
+    """Return the marker of a document, which a reader can match only by guessing the name."""
+    return blake2b(f"{document.space}\0{document.key}".encode(), digest_size=MARKER_BYTES).digest()
+
+
+def merge_markers(markers: Markers, later: Markers) -> Markers:
+    """Return the newest markers of both arguments."""
+    merged = dict(markers)
+    for space, added in later.items():
+        both = markers.get(space, b"") + added
+        distinct = dict.fromkeys(both[at : at + MARKER_BYTES] for at in range(0, len(both), MARKER_BYTES))
+        merged[space] = b"".join(list(distinct)[-MARKERS_MAX:])
+    return merged
+
+
 class PurgeRecord(Struct, frozen=True, array_like=True):
     """A replica's durable record of its shard's purges.
 
     through: the last purge that this replica applied to its current checkpoints. Up to that entry, replay skips the commands of
     documents without a checkpoint, because a creation always writes one.
     unswept: the spaces in which this replica may still store the history of purged documents.
+    erased: the markers of the purged documents that were erased. Apply never reads them.
     """
 
     floors: dict[str, PurgeBounds] = {}
     through: int = 0
     unswept: tuple[str, ...] = ()
+    erased: Markers = {}
+
+    def was_erased(self, document: DocumentId) -> bool:
+        """Return whether a document has a marker. A match across two markers is as unlikely as a collision."""
+        return document.space in self.erased and marker_of(document) in self.erased[document.space]
+
+    def may_have_forgotten(self, space: str) -> bool:
+        """Return whether newer markers may have displaced some of a space."""
+        return len(self.erased.get(space, b"")) >= MARKERS_MAX * MARKER_BYTES
 
 
 NOTHING_PURGED: Final = PurgeRecord()

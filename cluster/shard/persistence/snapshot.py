@@ -29,7 +29,15 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
-from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord, merge_floors
+from cluster.shard.model.purge_summary import (
+    NO_FLOOR,
+    NOTHING_PURGED,
+    Markers,
+    PurgeBounds,
+    PurgeRecord,
+    merge_floors,
+    merge_markers,
+)
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
@@ -282,8 +290,9 @@ class StoredShard:
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
         if self._cut and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
-        if (floors := self._cache.purged.floors) and heir != NO_HEIR:
-            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(PurgeRecord(floors)))
+        inherited = PurgeRecord(self._cache.purged.floors, erased=self._cache.purged.erased)
+        if inherited != NOTHING_PURGED and heir != NO_HEIR:
+            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(inherited))
 
         self.leaving = SplitCleanup(left, self._records, self._history)
         if self.lacking is not None:
@@ -480,10 +489,12 @@ class StoredShard:
         if self.lacking is not None and is_comparable and collected is not None and collected.covers(applied):
             self.changed = collected
 
-    def adopt_floors(self, floors: dict[str, PurgeBounds], batch: Batch) -> None:
-        """Adopt the floors of an installed snapshot, through which this replica may have skipped purges."""
+    def adopt_purges(self, floors: dict[str, PurgeBounds], erased: Markers, batch: Batch) -> None:
+        """Adopt the floors and markers of an installed snapshot, through which this replica may have skipped purges."""
         floors = merge_floors(self._cache.purged.floors, floors)
-        self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors))), batch)
+        markers = merge_markers(self._cache.purged.erased, erased)
+        kept = {space: each for space, each in markers.items() if not floors.get(space, NO_FLOOR).deleted}
+        self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors)), erased=kept), batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
         """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing

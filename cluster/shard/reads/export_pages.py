@@ -75,6 +75,7 @@ class KeyStatus(Struct, omit_defaults=True):
     """The status of a key, with the position of its last command. The other fields are set only if a request names the key.
 
     may_be_purged: whether the key has no document or tombstone, and the shard has purged some of its space.
+    may_be_erased: whether the key has none, and the shard lacks the markers of some erasures in its space.
     erased_at: the position of the erasure with which its history begins.
     arguments: the digest of the arguments that created the document, if its history has them.
     """
@@ -84,6 +85,7 @@ class KeyStatus(Struct, omit_defaults=True):
     epoch: int = 0
     index: int = 0
     may_be_purged: bool = False
+    may_be_erased: bool = False
     erased_at: tuple[int, int] | None = None
     arguments: bytes = b""
 
@@ -151,7 +153,11 @@ def full_status_of(cache: DocumentCache, history: HistoryStore, document: Docume
         raise held_error()
     current = cache.peek_with_stubs(*document) or (decode_record(body) if body else None)
     status = _status_of(document.key, current)
-    status.may_be_purged = not status.epoch and document.space in cache.purged.floors
+    if not status.epoch:
+        status.may_be_purged = document.space in cache.purged.floors
+        status.may_be_erased = cache.purged.may_have_forgotten(document.space)
+        if cache.purged.was_erased(document):
+            status.status = Status.ERASED
     if current is None:
         return status
 

@@ -99,7 +99,7 @@ TABLE = read_table()
 IN_STATE = {name: row for name, row in TABLE.items() if name.startswith("-")}
 BOOKKEEPING = """
     format applied_through epoch index alive frozen code_hash state chain upgraded_index upgrade_failed forgets parting shown
-    pack last_row healed aborted_ms imported erased_ms created_epoch lifetime ended_ms
+    pack last_row healed aborted_ms imported erased_ms created_epoch lifetime ended_ms overdue_ms
 """
 """The fields of a checkpoint that describe a living document, or derive from its state."""
 

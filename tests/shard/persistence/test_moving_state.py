@@ -244,7 +244,7 @@ def test_the_floors_of_a_snapshot_are_swept_again_whenever_history_arrives():
     disk = Disk("a")
     with disk.batch() as batch:
         for space in "ba":
-            disk.stored.adopt_floors({space: PurgeBounds(3)}, batch)
+            disk.stored.adopt_purges({space: PurgeBounds(3)}, {}, batch)
         assert disk.cache.purged.unswept == ("a", "b")
         disk.cache.note_purged(replace(disk.cache.purged, unswept=()), batch)
     lose_history(disk, "a", 1)

@@ -156,17 +156,25 @@ def test_reading_intact_history_skips_exactly_the_corrupt_rows():
 @pytest.mark.parametrize("heir", [CHILD, NO_HEIR])
 @pytest.mark.parametrize("is_cut", [False, True])
 def test_a_child_inherits_the_purge_floors_and_the_mark_of_truncated_history(heir, is_cut):
-    disk, floors = Disk(), {"tally": PurgeBounds(3)}
+    disk, floors, erased = Disk(), {"tally": PurgeBounds(3)}, {"tally": bytes(8)}
     with disk.batch() as batch:
-        disk.cache.note_purged(PurgeRecord(floors, through=2), batch)
+        disk.cache.note_purged(PurgeRecord(floors, through=2, erased=erased), batch)
         if is_cut:
             disk.stored.note_cut(batch)
         disk.stored.narrow((0, HASHES[3]), heir, 7, batch)
 
     beside = disk.records.beside(heir)
-    assert read_purged(beside) == PurgeRecord(floors if heir == CHILD else {})
+    assert read_purged(beside) == (PurgeRecord(floors, erased=erased) if heir == CHILD else PurgeRecord())
     assert (beside.transfer_note(keys.SHARD_CUT) is not None) == (is_cut and heir == CHILD)
     assert disk.restart().stored.leaving.heir == SplitChild(heir, HASH_SPACE, 7)
+
+
+def test_a_snapshot_adds_its_markers_except_those_of_deleted_spaces():
+    disk, (a, b) = Disk(), (b"a" * 8, b"b" * 8)
+    with disk.batch() as batch:
+        disk.cache.note_purged(PurgeRecord(erased={"tally": a, "gone": a}), batch)
+        disk.stored.adopt_purges({"gone": PurgeBounds(deleted=True)}, {"tally": a + b}, batch)
+    assert read_purged(disk.records).erased == {"tally": a + b}
 
 
 def test_a_base_erases_the_parents_history_in_slices_and_spares_that_of_the_child(monkeypatch):

@@ -2,22 +2,28 @@
 
 import io
 import json
+import math
 from functools import partial
 from itertools import count
 from random import Random
 
+import msgspec
 import pytest
 
 from chaos.sim.admin_calls import call_admin
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.execution import readmission
 from cluster.documents.execution.copied_state import alarms_in
+from cluster.documents.handlers.outbox import Delivery
+from cluster.documents.runtime import LOST
 from cluster.errors import ConsentRequired, InvalidRequest
 from cluster.foundation.consent import EffectKind
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import DocumentId
 from cluster.node.admin.spaces import removals
+from cluster.shard.model import purge_summary
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
+from cluster.shard.proposals.alarms import Alarms
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer.calls import Consents, Report
 from cluster.tools.transfer.export_file import verify
@@ -30,7 +36,10 @@ from tests.seeds import seeds
 
 BUNDLE = from_source("""
 from datetime import timedelta
-from moot import Command, Document, OrderedSet, Principal, field, on, read
+from moot import Command, Document, OrderedSet, Principal, Record, Table, field, on, read
+
+class Note(Record):
+    reader: Principal
 
 class Club(Document):
     name: str = field.public("")
@@ -47,6 +56,13 @@ class Club(Document):
     @read.policy
     def is_host(self, who: Principal) -> bool:
         return who in self.hosts
+
+    @read.policy
+    def may_read(self, note: Note, who: Principal) -> bool:
+        return who == note.reader and who not in self.muted
+
+    muted: OrderedSet[Principal] = field.private()
+    notes: Table[Note] = field.visible(may_read)
 
     @on.construct
     def found(self, ctx: Command, name: str = "") -> None:
@@ -68,6 +84,13 @@ class Club(Document):
             self.hosts.add(who)
         elif how == "demote":
             self.hosts.discard(who)
+        elif how == "note":
+            self.notes.put(Note(who))
+        elif how == "reassign":
+            for note in self.notes.latest(9):
+                note.reader = ctx.sender
+        elif how == "mute":
+            self.muted.add(who)
         elif how in ("open", "close"):
             self.is_open = how == "open"
 
@@ -84,6 +107,12 @@ class Club(Document):
     @on.message
     def wave(self, ctx: Command) -> None:
         self.farewells += 1
+
+    @on.message
+    def forget_name(self, ctx: Command) -> str:
+        name = self.name
+        self.name = ""
+        return name
 
     @on.delete
     def dissolve(self, ctx: Command) -> bool:
@@ -109,6 +138,10 @@ class Cluster:
 
     async def ask(self, operation, timeout_ms=0):
         return self.node.exchange(operation)
+
+    def restart(self):
+        self.node.restart()
+        self.admin = partial(call_admin, self.node.core, self.ask, None)
 
     def call(self, kind, channel="", target=A, **payload):
         reply = self.node.exchange(Operation(1, kind, *target, BOSS, channel, json.dumps(payload).encode() if payload else b""))
@@ -218,6 +251,8 @@ async def test_going_back_admits_nobody_again_or_for_longer_unless_the_plan_says
         (["open"], "ban", f"the gate admits again: {EVE}"),
         (["open"], "close", "the gate admits again: anyone"),
         (["invite", "promote"], "demote", f"a policy admits again: {EVE}"),
+        (["invite", "note"], "reassign", f"a policy admits again: {EVE}"),
+        (["invite", "note"], "mute", f"a policy admits again: {EVE}"),
     ],
 )
 @pytest.mark.parametrize("target", [A, B], ids=["restore", "fork"])
@@ -246,6 +281,16 @@ async def test_a_check_that_runs_out_of_steps_needs_consent(club, monkeypatch):
     club.change("invite")
     (effect,) = await club.refused_effects(B, await club.snapshot())
     assert "too slow" in effect.text
+
+
+async def test_unchanged_rows_cost_the_check_nothing(club, monkeypatch):
+    monkeypatch.setattr(readmission, "STEPS_MAX", 100 * readmission.CALL_STEPS)
+    club.change("invite")
+    for _ in range(100):
+        club.change("note")
+    snapshot = await club.snapshot()
+    club.change("note")
+    assert (await club.put_back(A, snapshot)).outcome == "restored"
 
 
 async def test_a_fork_of_a_diverged_document_needs_consent(club):
@@ -334,6 +379,28 @@ async def test_only_states_from_before_an_erasure_of_the_history_need_consent(cl
     assert (await club.put_back(A, later)).outcome == "restored"
 
 
+def test_an_erased_history_leaves_no_response_to_a_document_and_its_message_does_not_run_again(club):
+    club.call(Kind.CREATE, target=B, name="Chess")
+    club.call(Kind.SEND, "change", B, how="open", who=EVE)
+    payload = msgspec.json.encode(Delivery((1, 1, 0), (1, 0), "forget_name", msgspec.Raw(b"{}")))
+
+    def deliver():
+        replies = []
+        delivery = Operation(1, Kind.DELIVER, *B, "document:club/a@moot", payload=payload)
+        club.node.submit(club.node.open_stream(replies.extend), [delivery], [])
+        club.node.run()
+        return replies[0]
+
+    assert deliver().payload == b'"Chess"'
+    club.remove("history erased", B)
+
+    live = club.node.document(B)
+    index = live.index
+    assert b"Chess" not in live.record()
+    assert (deliver().failure.reason, live.index) == ("POSITION_MOVED", index)
+    assert live.heard.last(str(A)).code == LOST, "the sender queries this next"
+
+
 async def test_consent_to_a_deleted_document_does_not_cover_its_erasure(club):
     export = await club.export()
     club.remove("deleted")
@@ -356,6 +423,40 @@ async def test_a_repeated_import_of_rows_reports_those_that_differ_and_holds_bac
     club.consents.accept(["club/d"])
     report, problems = await club.take_rows(rows.replace("Go", "Golf"))
     assert (report.transferred, report.existing, report.held, problems) == (1, 0, {}, [])
+
+
+async def test_rows_that_were_erased_long_ago_are_held_back_but_new_ones_are_not(club):
+    await club.take_rows("key,name\nb,Chess\n")
+    club.remove("purged", B)
+    club.restart()
+    report, _ = await club.take_rows("key,name\nb,Chess\nc,Go\n")
+    assert (report.transferred, club.wanted_kinds()) == (1, {"club/b": {EffectKind.ERASED}})
+
+
+async def test_every_new_row_needs_consent_once_markers_are_displaced(club, monkeypatch):
+    monkeypatch.setattr(purge_summary, "MARKERS_MAX", 1)
+    await club.take_rows("key,name\nb,Chess\n")
+    club.remove("erased", B)
+    club.remove("purged")
+    report, _ = await club.take_rows("key,name\na,Go\nb,Chess\n")
+    assert list(report.held) == ["a", "b"]
+
+
+async def test_the_hold_of_an_import_is_in_its_checkpoint_until_the_alarms_have_fired(club, monkeypatch):
+    club.change("day pass")
+    export = await club.export()
+    club.wait(2 * MINUTE_MS)
+    await club.take(export, "copy")
+    club.consents.accept(["copy/a"])
+    copy = DocumentId("copy", "a")
+    with monkeypatch.context() as late:
+        late.setattr(Alarms, "due_ms", math.inf)
+        await club.take(export, "copy")
+        club.restart()
+        assert club.node.document(copy).is_catching_up()
+    club.restart()
+    club.wait(MINUTE_MS)
+    assert (club.admitted(copy), club.exists(copy), club.node.document(copy).overdue_ms) == (set(), True, 0)
 
 
 async def test_an_imported_document_serves_nobody_until_its_overdue_alarms_have_fired(club):

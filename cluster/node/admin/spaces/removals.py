@@ -1,6 +1,7 @@
 """Finds the deletions and erasures that a fork, restore or import would undo, from what the shards store about each key.
 
-A purge leaves nothing of a key. In a space that has had one, a state's missing document may therefore have been erased.
+A purge leaves a marker only of an erased key, and only the newest markers are kept. In a space that has had a purge, a state's
+missing document may therefore have been erased.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from cluster.shard.reads.export_pages import KeyStatus, Status, StatusPage
 
 status_page_of: Final = of_json(StatusPage, Unavailable, "cannot decode the page from the shard's leader")
 _ERASED: Final = Effect(EffectKind.ERASED, "an erased document comes back")
+_MAYBE_ERASED: Final = Effect(EffectKind.ERASED, "the document may have been erased, because the space has purged keys")
 
 
 def status_request(number: int, document: DocumentId, principal: str) -> Operation:
@@ -58,7 +60,7 @@ def creation_effects(status: KeyStatus) -> list[Effect]:
         return [Effect(EffectKind.DELETED, "a deleted document is created again")]
     if status.status is Status.ERASED:
         return [_ERASED]
-    return []
+    return [_MAYBE_ERASED] if status.may_be_erased else []
 
 
 def origin_effects(origin: KeyStatus, taken_at: Position) -> list[Effect]:
@@ -69,6 +71,4 @@ def origin_effects(origin: KeyStatus, taken_at: Position) -> list[Effect]:
         epoch, index = origin.erased_at
         is_later = index <= taken_at.index or epoch < taken_at.epoch <= origin.epoch
         return [] if is_later else [Effect(EffectKind.ERASED, "a state from an erased history comes back")]
-    if origin.may_be_purged:
-        return [Effect(EffectKind.ERASED, "the document may have been erased, because the space has purged the keys of some")]
-    return []
+    return [_MAYBE_ERASED] if origin.may_be_purged or origin.may_be_erased else []

@@ -394,6 +394,7 @@ class BaseWriter:
                 lineage.timelines,
                 base.began_ms,
                 tuple(sorted(base.codes)),
+                tuple(sorted(base.replica.cache.purged.erased.items())),
             )
             base.on_its_way = 1
             self._due_ms = math.inf

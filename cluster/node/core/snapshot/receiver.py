@@ -212,7 +212,7 @@ class SnapshotReceiver:
             return False
 
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
-        replica.stored.adopt_floors(end.floors, turn.batch)
+        replica.stored.adopt_purges(end.floors, end.erased, turn.batch)
         if whole_until < ends:
             replica.narrow((start, whole_until), NO_HEIR, turn)
         if end.doubted or partial.doubted:

@@ -40,7 +40,7 @@ from cluster.shard.messages.ready import (
     SnapshotOpening,
     SnapshotPull,
 )
-from cluster.shard.model.purge_summary import PurgeBounds
+from cluster.shard.model.purge_summary import Markers, PurgeBounds
 from cluster.shard.persistence import holds
 from cluster.shard.persistence.snapshot import MissingHistory, Piece
 from cluster.shard.replica import ShardReplica
@@ -75,7 +75,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
     checkpoints do not count toward a majority when replicas are compared.
     start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
     even if the receiver finds commands for them in the log.
-    floors: the sender's floors, by space (`cluster.shard.model.purge_summary`).
+    floors, erased: the sender's floors and markers, by space (`cluster.shard.model.purge_summary`).
     """
 
     meta: SnapshotMeta
@@ -84,6 +84,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
     start: int
     end: int
     floors: dict[str, PurgeBounds] = {}
+    erased: Markers = {}
 
 
 def decode_end(body: bytes) -> SnapshotEnd | None:
@@ -412,8 +413,9 @@ class SnapshotSender:
                 return
             raft = replica.raft
             meta = raft.snapshot_at(pull.point)
-            floors = replica.cache.purged.floors
-            end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
+            purged = replica.cache.purged
+            trailer = SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, purged.floors, purged.erased)
+            end = msgspec.msgpack.encode(trailer)
 
         transfer.pull = None
         size = _size_of(records)

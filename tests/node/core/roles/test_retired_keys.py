@@ -20,6 +20,7 @@ from tests.stored_bundles import stored
 
 RETIRED = "KEY_RETIRED"
 KEPT_MS = 500
+ERASURE = {"reason": "on request"}
 SCOPE = """
     gate = anyone
 
@@ -97,12 +98,13 @@ def test_the_key_stays_retired_after_purges_and_a_restart(ending):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("base_every_ms", [300, 3_600_000], ids=["from a base", "from the log"])
-def test_the_key_stays_retired_after_a_restore_from_the_archive(base_every_ms):
+@pytest.mark.parametrize("ending", [(Kind.SEND, "leave"), (Kind.ERASE, "", ERASURE)], ids=["deleted", "erased"])
+def test_the_key_stays_retired_after_a_restore_from_the_archive(base_every_ms, ending):
     teams = Teams(archive=ArchiveConfig(every_ms=100, base_every_ms=base_every_ms))
     store = Store(teams.world)
     store.run(500)
-    teams.call(Kind.SEND, "leave")
-    store.run(2_000)
+    teams.call(*ending)
+    store.run(3_000)
     teams.world = restored(
         store,
         cluster_id=b"another",
@@ -148,14 +150,16 @@ def test_an_operator_can_bring_the_document_back():
     assert [teams.call(Kind.FORK, payload=order), teams.call(Kind.READ)] == ["", ""]
 
 
-@pytest.mark.parametrize(("keeps_key", "later"), [(False, ""), (True, RETIRED)])
-def test_only_the_erasure_of_the_key_frees_it(keeps_key, later):
+def test_an_erased_key_stays_retired_after_its_purge_and_a_restart():
     teams = Teams()
-    teams.call(Kind.DELETE)
-    assert teams.call(Kind.ERASE, payload={"reason": "on request", "history": keeps_key}) == ""
+    assert teams.call(Kind.ERASE, payload=ERASURE) == ""
     assert teams.call(Kind.CREATE) == RETIRED
     teams.await_purges()
-    assert teams.call(Kind.CREATE) == later
+    teams.world.restart_all()
+    teams.world.run_until(teams.world.settled)
+    teams.client = teams.world.client()
+    assert [teams.call(Kind.CREATE), teams.call(Kind.READ), teams.call(Kind.SEND, "leave")] == [RETIRED] * 3
+    assert teams.client.insist(Kind.CREATE, "other", space="teams").failure is None
 
 
 def test_keys_stay_retired_until_the_asking_space_is_deleted():

@@ -44,7 +44,7 @@ class Sender:
         leader = make_replica(serves=True, leads=True, settled=20, applied=20, time_ms=9, archive=None)
         leader.log_size = Stub(allowance_bytes=0)
         leader.compactor = LogCompactor(leader, CompactionConfig())
-        leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}))
+        leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}))
         leader.raft.snapshot = Stub(index=10)
         leader.raft.snapshot_at = lambda index: SnapshotMeta(index, 5, Configuration((1, 2, 3), highest=3))
         leader.stored = Stub(clears=False, lacking=None, read_history=self._read_history)

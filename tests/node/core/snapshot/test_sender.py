@@ -46,7 +46,7 @@ def make_leader(shard=1):
     leader = make_replica(shard, serves=True, leads=True, settled=20, applied=21, time_ms=9, archive=None, failures=[])
     leader.is_unconfirmed, leader.log_size = False, Stub(allowance_bytes=65)
     leader.compactor = LogCompactor(leader, CompactionConfig())
-    leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}), oldest_missed=21)
+    leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}), oldest_missed=21)
     leader.raft.snapshot, leader.raft.snapshot_at = Stub(index=10), lambda index: SnapshotMeta(index, 5, VOTERS)
     leader.stored = Stub(clears=False, lacking=None, inherits_until_ms=0)
     leader.stored.read = lambda generation, after, size: [record for record in RECORDS if record[0] > after][:1]
