@@ -26,7 +26,8 @@ class Fuse(Document):
     @on.message
     def cancel(self, ctx: Command, number: int) -> None:
         self.withdrawn.append(number)
-        ctx.cancel(str(number))
+        if ctx.due(str(number)) is not None:
+            ctx.cancel(str(number))
 
     @on.message
     def postpone(self, ctx: Command, number: int) -> None:

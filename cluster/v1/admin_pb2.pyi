@@ -5384,7 +5384,9 @@ class ExportDocumentsRequest(_message.Message):
     key: _builtins.str
     """If set, only this document is returned, if it exists."""
     with_retired: _builtins.bool
-    """Whether to include the retired keys that were not erased. Such an entry has only `key`, and MessagePack's nil as `state`."""
+    """Whether to include the retired keys, and the other deleted documents that count failed commands, unless they were erased.
+    Such an entry has only `key`, `failures`, and MessagePack's nil (if retired) or false as `state`.
+    """
     remains: _builtins.bool
     """Whether to return instead the keys that have a history but no document. Such an entry has `key`, `position`, and one of
     `deleted`, `erased` and `refused` as its `problem`.
@@ -5455,7 +5457,9 @@ class ExportLocalDocumentsRequest(_message.Message):
     key: _builtins.str
     """If set, only this document is returned, if it exists."""
     with_retired: _builtins.bool
-    """Whether to include the retired keys that were not erased. Such an entry has only `key`, and MessagePack's nil as `state`."""
+    """Whether to include the retired keys, and the other deleted documents that count failed commands, unless they were erased.
+    Such an entry has only `key`, `failures`, and MessagePack's nil (if retired) or false as `state`.
+    """
     def __init__(
         self,
         *,
@@ -5679,6 +5683,7 @@ class ImportedDocument(_message.Message):
     state: _builtins.bytes
     """The state, as in `ExportedDocument`, at most 8 MiB. If it is empty, the constructor runs with `arguments`.
     MessagePack's nil stands for a retired key, which is imported as a deleted document and needs no other field.
+    MessagePack's false stands for another deleted document, and needs only `failures`.
     """
     code_hash: _builtins.bytes
     """The hash of the bundle that the document runs."""

@@ -6,7 +6,8 @@ repeated import is recognized even after the document has changed. Its overdue a
 no client until they have fired (`cluster.shard.faults.suspension`).
 
 A retired key (`cluster.shard.system.deciders`) is imported as a tombstone. It is never purged, and refuses a creation by
-itself, because the code that asks its space may be deployed later.
+itself, because the code that asks its space may be deployed later. Any other tombstone is exported only while it counts
+failed commands, and is purged once they are dismissed.
 
 Invariant: an import never changes a document that exists.
 """
@@ -44,6 +45,9 @@ RETIRED: Final = msgspec.msgpack.encode(None)
 """The state of a retired key. A node of release 0.8 rejects it, whereas it would ignore a flag and run the constructor."""
 RETIRED_PROTOCOL_VERSION: Final = 9
 """The peer version of the nodes that can apply such an import."""
+DELETED: Final = msgspec.msgpack.encode(False)
+"""The state of any other deleted document. It is imported only with failed commands, and so from log version 9 on."""
+TOMBSTONES: Final = (RETIRED, DELETED)
 
 
 class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -76,11 +80,13 @@ def _check_absent(live: LiveDocument | None, order: ImportOrder) -> None:
     if live is None:
         return
     if live.instance is None:
-        if live.epoch and order.state == RETIRED:
+        if live.epoch and order.state in TOMBSTONES:
             raise DocumentExists(f"{live.id} was already deleted", same="yes")
         return
     if order.state == RETIRED:
         raise DocumentExists(f"{live.id} is a retired key, but a document has taken it here: check who created that")
+    if order.state == DELETED:
+        raise DocumentExists(f"{live.id} was deleted with failed commands, but exists here, and was left unchanged")
     if live.imported == order.digest or (live.code_hash.hex() == order.code and live.instance.dump() == order.state):
         raise DocumentExists(f"{live.id} was already imported", same="yes")
     raise DocumentExists(f"{live.id} already exists with different content, and was left unchanged")
@@ -100,13 +106,19 @@ def check_order(
     if not 0 <= order.index <= INDEX_MAX:
         raise InvalidRequest(f"the index must be between 0 and {INDEX_MAX}")
     check_size(order.state)
+    if order.failed:
+        if not RULES[metadata.log_version].awaits_failures:
+            raise InvalidRequest("cannot import failed commands during an upgrade; run: moot node finish-upgrade")
+        _check_failures(order)
+    elif order.state == DELETED:
+        raise InvalidRequest("a deleted document is imported only for its failed commands, and this one has none")
 
-    if order.state == RETIRED:
+    if order.state in TOMBSTONES:
         if metadata.current.protocol < RETIRED_PROTOCOL_VERSION:
             raise InvalidRequest("cannot import a retired key during an upgrade; run: moot node finish-upgrade")
         _check_absent(live, order)
         latest = metadata.code_for(*document)
-        return latest, msgspec.json.encode(ImportOrder(0, latest.hex(), RETIRED))
+        return latest, msgspec.json.encode(ImportOrder(0, latest.hex(), order.state, failed=order.failed))
 
     space = metadata.find_space(document.space)
     code_hash = None
@@ -115,21 +127,20 @@ def check_order(
     if code_hash is None:  # the requesting node verified it, so this one is lagging
         raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
 
-    if order.failed:
-        if not RULES[metadata.log_version].awaits_failures:
-            raise InvalidRequest("cannot import failed commands during an upgrade; run: moot node finish-upgrade")
-        _check_failures(order.failed, order.index)
     order = msgspec.structs.replace(order, state=adopt_state(programs.get(code_hash), document, order.state))
     _check_absent(live, order)
     return code_hash, msgspec.json.encode(order)
 
 
-def _check_failures(failed: FailedCommands, index: int) -> None:
-    """Raise InvalidRequest unless a document at this index could have these failed commands."""
+def _check_failures(order: ImportOrder) -> None:
+    """Raise InvalidRequest unless the exported document could have these failed commands."""
+    failed = order.failed
     try:
+        if failed.kept and order.state in TOMBSTONES:
+            raise InvalidRequest("a deleted document only counts them")
         if failed.size_bytes > KEPT_BYTES_MAX:
             raise InvalidRequest(f"they exceed {KEPT_BYTES_MAX} bytes")
-        indexes = [0, *[each.position[1] for each in failed.kept], index + 1]
+        indexes = [0, *[each.position[1] for each in failed.kept], order.index + 1]
         if any(earlier >= later for earlier, later in pairwise(indexes)):
             raise InvalidRequest("their positions are out of order")
         numbers = [each.time_ms for each in failed.kept]
@@ -165,7 +176,7 @@ def uploads_of(payload: bytes) -> list[tuple[str, int, str]]:
 
 
 def check(live: LiveDocument, run: Run) -> None:
-    """Raise DocumentExists if the document exists, or if a key to retire has a tombstone."""
+    """Raise DocumentExists if the document exists, or if a tombstone is imported where one exists."""
     if live.epoch:
         _check_absent(live, order_of(run.payload))
 
@@ -173,11 +184,15 @@ def check(live: LiveDocument, run: Run) -> None:
 def run(live: LiveDocument, run: Run) -> Outcome:
     """Create the document or the tombstone. The command takes the index after the exported position."""
     order = order_of(run.payload)
-    if order.state == RETIRED:
+    if order.state in TOMBSTONES:
         live.epoch = live.next_epoch
         live.index = 0
         live.code_hash = run.command.code_hash
-        live.imported = RETIRED
+        if order.state == RETIRED:
+            live.imported = RETIRED
+        else:
+            live.ended_ms = run.now_ms
+        _adopt_failures(live, order.failed)
         return Outcome(Code.OK, b"null")
 
     program = run.program(run.command.code_hash)

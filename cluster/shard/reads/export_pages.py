@@ -3,7 +3,7 @@
 Documents are not loaded, so an export neither runs their code nor evicts the working set from the cache.
 
 Invariant: a page lists every existing document in its key range, either with a state, with a pack or with a problem. It
-also lists the retired keys (`cluster.shard.system.deciders`) with the state `RETIRED`, unless they were erased.
+also lists the retired keys (`cluster.shard.system.deciders`) and the tombstones that count failures, unless they were erased.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct
 
 from cluster.ids import DocumentId
-from cluster.shard.apply.imports import RETIRED
+from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.model.epochs import epoch_after
@@ -125,8 +125,11 @@ def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, 
     current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
     if current is None or not current.epoch:
         return None
+    failed = current.failed or NO_FAILURES  # only the default itself is omitted
     if not current.alive:
-        return ExportedDocument(key, state=RETIRED) if retires and not current.erased_ms else None
+        if current.erased_ms or not (retires or failed):
+            return None
+        return ExportedDocument(key, state=RETIRED if retires else DELETED, failed=failed)
     if current.frozen == FREEZE_AFTER_DIVERGENCE:
         return ExportedDocument(key, problem="its replicas have diverged; choose one with `moot doc thaw`")
 
@@ -137,7 +140,6 @@ def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, 
         state = current.instance.dump()
     epoch = epoch_after(current, cache.lineage)
     frozen = bool(current.frozen)
-    failed = current.failed or NO_FAILURES  # only the default itself is omitted
     return ExportedDocument(key, epoch, current.index, current.code_hash, state, frozen, current.pack, failed=failed)
 
 

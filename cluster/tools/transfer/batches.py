@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from cluster.errors import Applied, BalanceExhausted, ConsentRequired, Unavailable
 from cluster.foundation.consent import read_plan
-from cluster.shard.apply.imports import RETIRED
+from cluster.shard.apply.imports import TOMBSTONES
 from cluster.tools.transfer.calls import Admin, Backoff, Problem, Report, insist, refusal_of
 
 BATCH_DOCUMENTS_FIRST: Final = 4
@@ -68,10 +68,10 @@ class ImportBatcher:
         self._waiting.append((line, document))
         self._bytes += size
 
-    async def retire(self, line: int, key: str) -> None:
-        """Buffer a retired key. It is reported only if it is refused."""
+    async def add_tombstone(self, line: int, key: str, state: bytes, failures: bytes = b"") -> None:
+        """Buffer a deleted document. It is reported only if it is refused."""
         if not self._dry_run:
-            await self.add(line, {"key": key, "state": RETIRED})
+            await self.add(line, {"key": key, "state": state, "failures": failures})
 
     async def _dispatch(self) -> None:
         """Start sending the buffered documents, once there is room for another batch."""
@@ -130,7 +130,7 @@ class ImportBatcher:
             self._report.held[key] = Problem(line, key, refusal_of(plan))
         elif result.reason:
             self._report.refuse(line, key, result.message)
-        elif document.get("state") == RETIRED:
+        elif document.get("state") in TOMBSTONES:
             return
         elif result.existed:
             self._report.existing += 1

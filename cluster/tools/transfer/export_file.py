@@ -1,6 +1,6 @@
 """The export format: JSON Lines with one record per line. docs/transfer.md specifies it.
 
-    header (chunk* document | omitted | retired)* code+ space end
+    header (chunk* document | omitted | retired | deleted)* code+ space end
 
 The code follows the documents, because only then is it known which versions are in use.
 """
@@ -22,7 +22,7 @@ from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.tools.transfer.text_input import bad_input, lines_of
 
 FORMAT: Final = 2
-"""The version of new exports. Version 1 differs only in that it has no retired keys or failed commands."""
+"""The version of new exports. Version 1 differs only in that it has no deleted documents or failed commands."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024
 """The files of one document are buffered in memory up to this size, and in a temporary file beyond it."""
 
@@ -73,6 +73,14 @@ class Retired(Record, frozen=True, tag="retired"):
     """The key of a deleted document that decided on access to others."""
 
     key: str
+    failures: FailedCommands = NO_FAILURES
+
+
+class Deleted(Record, frozen=True, tag="deleted"):
+    """Any other deleted document that still counts failed commands."""
+
+    key: str
+    failures: FailedCommands
 
 
 class Code(Record, frozen=True, tag="code"):
@@ -110,9 +118,10 @@ class End(Record, frozen=True, tag="end"):
     omitted: int
     chunks: int
     retired: int = 0
+    deleted: int = 0
 
 
-_decode: Final = msgspec.json.Decoder(Header | Chunk | Document | Omitted | Retired | Code | Space | End).decode
+_decode: Final = msgspec.json.Decoder(Header | Chunk | Document | Omitted | Retired | Deleted | Code | Space | End).decode
 
 
 def line_of(record: Record) -> bytes:
@@ -166,7 +175,7 @@ def verify(text: TextIO) -> Summary:
     space = None
     used = set[str]()
     codes = set[str]()
-    documents = omitted = retired = chunks = offset = 0
+    documents = omitted = retired = deleted = chunks = offset = 0
     digest = hashlib.sha256()
 
     for line, record in records:
@@ -189,6 +198,8 @@ def verify(text: TextIO) -> Summary:
                 omitted += 1
             case Retired():
                 retired += 1
+            case Deleted():
+                deleted += 1
             case Code():
                 if code_hash(record.bundle).hex() != record.hash:
                     raise _damage_error(line, "the code does not match its hash")
@@ -196,9 +207,9 @@ def verify(text: TextIO) -> Summary:
             case Space():
                 space = record
             case End():
-                if record != End(documents, omitted, chunks, retired):
-                    found = f"{documents} documents, {omitted} omitted, {retired} retired keys and {chunks} chunks"
-                    raise _damage_error(line, f"the file has {found}, which does not match its end record")
+                if record != End(documents, omitted, chunks, retired, deleted):
+                    found = f"{documents} documents, {omitted} omitted, {deleted} deleted, {retired} retired keys"
+                    raise _damage_error(line, f"the file has {found} and {chunks} chunks, which does not match its end record")
                 if space is None or not used <= {each.code for each in space.deployments} <= codes:
                     raise _damage_error(line, "code is missing")
                 if (following := next(records, None)) is not None:

@@ -16,13 +16,24 @@ from msgspec import Raw
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
-from cluster.shard.apply.imports import RETIRED
+from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.deployments import code_records
-from cluster.tools.transfer.export_file import FORMAT, SPOOL_BYTES, Chunk, Document, End, Header, Omitted, Retired, line_of
+from cluster.tools.transfer.export_file import (
+    FORMAT,
+    SPOOL_BYTES,
+    Chunk,
+    Deleted,
+    Document,
+    End,
+    Header,
+    Omitted,
+    Retired,
+    line_of,
+)
 
 READS_MAX: Final = 5
 """How often a document is read if it keeps dropping files while they are exported."""
@@ -38,7 +49,7 @@ async def export_space(admin: Admin, space: str, out: IO[bytes], report: Report,
         report.show_progress()
     async for record in code_records(admin, space, writer.used):
         out.write(line_of(record))
-    out.write(line_of(End(report.transferred, report.problems, writer.chunks, writer.retired)))
+    out.write(line_of(End(report.transferred, report.problems, writer.chunks, writer.retired, writer.deleted)))
 
 
 def from_own_replicas(node: Admin) -> Admin:
@@ -70,7 +81,7 @@ class _DocumentWriter:
     """Writes documents with their files.
 
     used: the hashes of the code that the written documents run.
-    chunks, retired: the numbers of chunks and of retired keys written.
+    chunks, retired, deleted: the numbers of these records written.
     """
 
     def __init__(self, admin: Admin, space: str, out: IO[bytes], report: Report) -> None:
@@ -81,6 +92,7 @@ class _DocumentWriter:
         self.used: set[str] = set()
         self.chunks = 0
         self.retired = 0
+        self.deleted = 0
 
     async def write(self, document: Any) -> None:
         """Write an `ExportedDocument`, or the reason why it is omitted."""
@@ -88,8 +100,12 @@ class _DocumentWriter:
         problem = "its files changed faster than they could be exported"
         for _ in range(READS_MAX):
             if document.state == RETIRED:
-                self._out.write(line_of(Retired(key)))
+                self._out.write(line_of(Retired(key, decode_failures(document.failures))))
                 self.retired += 1
+                return
+            if document.state == DELETED:
+                self._out.write(line_of(Deleted(key, decode_failures(document.failures))))
+                self.deleted += 1
                 return
             if document.problem:
                 problem = document.problem

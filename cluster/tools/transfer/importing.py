@@ -13,13 +13,23 @@ import msgspec
 from cluster.documents.state.values.blob import UPLOAD_DIGITS
 from cluster.errors import RejectedError, UploadLost
 from cluster.ids import check_key
-from cluster.shard.apply.imports import RETIRED, check_size
+from cluster.shard.apply.imports import DELETED, RETIRED, check_size
 from cluster.shard.model.failed_commands import encode_failures
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.deployments import prepare_space
-from cluster.tools.transfer.export_file import SPOOL_BYTES, Chunk, Document, Omitted, Retired, Summary, line_of, records_of
+from cluster.tools.transfer.export_file import (
+    SPOOL_BYTES,
+    Chunk,
+    Deleted,
+    Document,
+    Omitted,
+    Retired,
+    Summary,
+    line_of,
+    records_of,
+)
 from cluster.tools.transfer.exporting import pages_of
 
 UPLOADS_MAX: Final = 10
@@ -60,18 +70,19 @@ async def import_export(
             for line, record in records_of(text):
                 if isinstance(record, Chunk) and not dry_run:
                     chunks.write(line_of(record))
-                elif isinstance(record, Omitted | Retired | Document) and not batches.takes(record.key):
+                elif isinstance(record, Omitted | Retired | Deleted | Document) and not batches.takes(record.key):
                     chunks.seek(0)
                     chunks.truncate()
                 elif isinstance(record, Omitted):
                     report.refuse(line, record.key, f"it is missing from the export: {record.reason}")
-                elif isinstance(record, Retired):
+                elif isinstance(record, Retired | Deleted):
                     try:
                         check_key(record.key)
                     except RejectedError as error:
                         report.refuse(line, record.key, error.message)
                     else:
-                        await batches.retire(line, record.key)
+                        state = RETIRED if isinstance(record, Retired) else DELETED
+                        await batches.add_tombstone(line, record.key, state, encode_failures(record.failures))
                 elif isinstance(record, Document):
                     try:
                         document = _convert_record(record)
@@ -89,7 +100,7 @@ async def copy_retired_keys(source: Admin, space: str, target: Admin, to: str, r
         async for page in pages_of(source, space):
             for document in page:
                 if document.state == RETIRED:
-                    await batches.retire(0, document.key)
+                    await batches.add_tombstone(0, document.key, RETIRED)
 
 
 def _convert_record(record: Document) -> Imported:

@@ -52,6 +52,10 @@ class Job(Document, on_missing="create"):
         assert self.done
         self.done *= 2
 
+    @on.message
+    def end(self, ctx: Command) -> None:
+        ctx.delete()
+
     async def work(self, ctx: Command, amount: int) -> None:
         await ctx.sleep(timedelta(seconds=5))
         self.done += amount
@@ -150,6 +154,27 @@ async def test_an_imported_failure_can_be_repeated_in_a_cluster_with_lower_epoch
     document = (await target.export())[1]
     dropped = {"position": [1, records[1]["index"] + 1], "time_ms": 5, "count": 7}
     assert (document["state"]["done"], document["failures"]) == (14, [[], dropped])
+
+
+async def test_a_deleted_document_is_transferred_only_while_it_counts_failures() -> None:
+    source = await Cluster().begin("a", "b")
+    await source.ask(Operation(1, Kind.SEND, "job", "a", "ann@acme", "check", b"{}"))
+    source.wait(1_000)
+    for key in "ab":
+        await source.ask(Operation(1, Kind.SEND, "job", key, "ann@acme", "end", b"{}"))
+    records = await source.export()
+    target = await (await Cluster().take(records)).take(records)
+
+    (deleted,) = [each for each in await target.export() if "key" in each]
+    kept, dropped = deleted["failures"]
+    assert (deleted["type"], deleted["key"], kept, dropped["count"], target.problems) == ("deleted", "a", [], 1, [])
+    order = json.dumps({"position": dropped["position"]}).encode()
+    assert (await target.ask(Operation(1, Kind.DISMISS, "job", "a", "root@acme", payload=order))).failure is None
+    core = target.node.core
+    assert core.replicas[core.routing.shard_of("job", "a")].cache.get("job", "a").waiting.ended_ms, "it awaits its purge"
+
+    (problem,) = (await (await Cluster().begin("a")).take(records)).problems
+    assert "exists here" in problem.cause
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ from cluster.node.admin.spaces.removals import (
 from cluster.node.admin.spaces.transfer import fetch_code_hashes
 from cluster.node.system_document import COMMAND_TIMEOUT_MS, send_until_answered
 from cluster.shard.apply.drafts import NO_PARAMETERS
-from cluster.shard.apply.imports import RETIRED, ImportOrder
+from cluster.shard.apply.imports import TOMBSTONES, ImportOrder
 from cluster.shard.model.entries import importer_of
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.model.usage import ACCOUNTS
@@ -66,7 +66,7 @@ async def import_documents(context: AdminContext, request: Row, principal: str) 
     documents = request["documents"]
     if len(documents) > DOCUMENTS_MAX:
         raise InvalidRequest(f"at most {DOCUMENTS_MAX} documents can be imported in one call")
-    wanted = {each["code_hash"] for each in documents if each["state"] not in (b"", RETIRED)}
+    wanted = {each["code_hash"] for each in documents if each["state"] not in (b"", *TOMBSTONES)}
     if unknown := wanted - await fetch_code_hashes(context, space, wanted):
         raise InvalidRequest(f"the code {min(unknown).hex()[:64]} was never deployed to the space {space}")
     _check_importable(space)
@@ -105,7 +105,7 @@ async def _prepare(
     context: AdminContext, operation: Operation, document: Row, status: KeyStatus, origin: KeyStatus
 ) -> Row | None:
     """Return the result for a document, or None if its operation is to be sent."""
-    if document["state"] == RETIRED:
+    if document["state"] in TOMBSTONES:
         return None
     if status.status is Status.EXISTS:
         if operation.kind == Kind.CREATE:
