@@ -53,6 +53,7 @@ class Node:
                     code=SimpleNamespace(bundles=SimpleNamespace(get=lambda code: b"code")),
                     now_ms=0.0,
                     connected=set(),
+                    archiver=None,
                     context=SimpleNamespace(
                         cluster_time=SimpleNamespace(read=lambda now_ms: self.cluster.now_ms, ahead_ms=0.0)
                     ),
