@@ -2,7 +2,7 @@
 
 A document is busy from the first pause of its commands in an entry until they have finished. It lacks exactly that entry: apply
 waits at a later entry that has a command for it, and at one that concerns all documents. The leader holds such commands back
-(`cluster.shard.scheduling.permits`). Documents are independent of each other, so their relative order does not matter.
+(`cluster.shard.scheduling.clearances`). Documents are independent of each other, so their relative order does not matter.
 A paused read makes its document busy in the same way, but leaves it without a missing entry.
 
 Invariants

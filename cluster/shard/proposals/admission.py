@@ -4,8 +4,8 @@ Under light load, commands bypass the queue. Otherwise they are queued by space 
 work, taken first from the space that has used the least of the node's time recently, and within that space from the payer that
 has used the least. A single message therefore waits for one slice, not for another client's whole backlog.
 
-A command that gets no permit (`cluster.shard.scheduling.permits`) moves to a suspended flow for its principal and document. The
-principal's commands for other documents can then overtake it.
+A command that gets no clearance (`cluster.shard.scheduling.clearances`) moves to a suspended flow for its principal and
+document. The principal's commands for other documents can then overtake it.
 
 The queue is bounded by estimated time, because no fixed count suits both cheap and expensive commands. A command's cost is
 known only after similar commands have run, so rejections start only after a sustained overload, during which the estimates
@@ -33,9 +33,9 @@ from cluster.foundation.session.operations import Operation
 from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
 from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of, usage_ms
 from cluster.shard.messages.ready import NOBODY, StreamKey
+from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
-from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of
 
 SLICE_MS: Final = EXPENSIVE_MS
@@ -289,7 +289,7 @@ class Admission:
                 self._prepend(self._commands_of(*flow_name, now_ms), stream, batch)
 
     def postpone(self, waiting: list[tuple[StreamKey, Operation | Job, Wait]], now_ms: float) -> None:
-        """Requeue commands that got no permit, and suspend their flows. Call it after `put_back`, whose commands are newer."""
+        """Requeue commands without a clearance, and suspend their flows. Call after `put_back`, whose commands are newer."""
         flows: list[tuple[_Commands | _Jobs, Wait]] = []
         for stream, command, wait in reversed(waiting):
             flow: _Commands | _Jobs

@@ -169,5 +169,5 @@ def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
     totals = replica.reader.totals
     if totals is not None and totals.awaits_upgrade(*name):
         return True
-    permits = replica.proposer.proposals.permits
-    return name in cache.held or replica.fanout.shows(name) or (permits is not None and name in permits.jobs)
+    clearances = replica.proposer.proposals.clearances
+    return name in cache.held or replica.fanout.shows(name) or (clearances is not None and name in clearances.jobs)

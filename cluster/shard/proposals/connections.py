@@ -44,7 +44,7 @@ from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.viewers import Viewer
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
-from cluster.shard.scheduling.permits import Job
+from cluster.shard.scheduling.clearances import Job
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

@@ -19,7 +19,7 @@ from cluster.shard.apply.answers import Origin
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.admission import Admission
-from cluster.shard.scheduling.permits import Grant, Permits
+from cluster.shard.scheduling.clearances import Clearances, Grant
 
 COMMANDS_WAITING_MAX = 65_536
 """The maximum number of proposed but unapplied commands, beyond which new ones are rejected. Raft bounds the uncommitted
@@ -32,7 +32,7 @@ BYTES_WAITING_MAX = 64 * 1024 * 1024
 class InflightEntry(Struct):
     """An in-flight entry, with its commands and the clients that wait for it.
 
-    grant: the permits that are returned when it is applied. The last entry of a step has those of the whole step.
+    grant: the clearances that are returned when it is applied. The last entry of a step has those of the whole step.
     """
 
     index: LogIndex
@@ -54,7 +54,7 @@ class InflightProposals:
     short even under full load.
     """
 
-    __slots__ = ("_bytes", "_commands", "_waiting", "admission", "has_split", "paused", "permits")
+    __slots__ = ("_bytes", "_commands", "_waiting", "admission", "clearances", "has_split", "paused")
 
     def __init__(self) -> None:
         self._waiting: list[InflightEntry] = NO_ITEMS
@@ -64,7 +64,7 @@ class InflightProposals:
 
         It exists only on a leader that has received many or slow commands.
         """
-        self.permits: Permits | None = None
+        self.clearances: Clearances | None = None
         self.paused: dict[Name, InflightEntry] = NO_ENTRIES
         """For each busy document, its part of an entry that has otherwise been applied."""
         self.has_split = False
@@ -91,15 +91,15 @@ class InflightProposals:
         """Return whether a document has commands in flight."""
         return any((command.space, command.key) == name for proposed in self._waiting for command in proposed.commands)
 
-    def _return_permits(self, proposed: InflightEntry, *, applied: bool) -> None:
-        if proposed.grant is not None and self.permits is not None:
-            self.permits.finish(proposed.grant, applied=applied)
+    def _return_clearances(self, proposed: InflightEntry, *, applied: bool) -> None:
+        if proposed.grant is not None and self.clearances is not None:
+            self.clearances.finish(proposed.grant, applied=applied)
 
     def remove_applied(self, proposed: InflightEntry) -> None:
         """Remove the oldest proposal, which has been applied and replied to."""
         assert self._waiting[0] is proposed, "entries are applied in order"
         del self._waiting[0]
-        self._return_permits(proposed, applied=True)
+        self._return_clearances(proposed, applied=True)
         self.has_split = self.has_split and bool(self._waiting)
         self._commands -= len(proposed.commands)
         self._bytes -= proposed.size_bytes
@@ -109,7 +109,7 @@ class InflightProposals:
         error = Unavailable("leadership ended while the command was in flight", applied=Applied.UNKNOWN, retry_after_ms=20)
         failure = failure_of(error)
         for proposed in (*self.paused.values(), *self._waiting):
-            self._return_permits(proposed, applied=False)
+            self._return_clearances(proposed, applied=False)
             for stream, operation in proposed.origins:
                 turn.reply(stream, Reply(operation, 0, 0, b"", failure))
         self._waiting.clear()

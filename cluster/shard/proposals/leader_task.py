@@ -23,7 +23,7 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.reads.waiting_watches import Waiting
-from cluster.shard.scheduling.permits import Job
+from cluster.shard.scheduling.clearances import Job
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

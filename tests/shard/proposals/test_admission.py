@@ -29,8 +29,8 @@ from cluster.shard.proposals.admission import (
     ShedCommand,
 )
 from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightEntry, InflightProposals
+from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.handler_costs import HandlerCost
-from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from tests.seeds import seeds
 

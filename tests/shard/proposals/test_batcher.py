@@ -56,7 +56,7 @@ from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
 from cluster.shard.proposals.roles.commands import with_verdicts
 from cluster.shard.proposals.validations import Inputs, Validations
-from cluster.shard.scheduling.permits import Job, MustWait, Permits, Wait
+from cluster.shard.scheduling.clearances import Clearances, Job, MustWait, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from tests.documents.pauses import pausing
@@ -306,9 +306,9 @@ def test_an_upgrade_and_its_message_wait_while_another_upgrade_of_unknown_cost_i
     parts, keys = with_many(3)
     scheduler = Scheduler()
     scheduler.cost_of(("tally", CommandKind.SEND, "add")).window = 100
-    permits = Permits(scheduler, SHARD, lambda name: None)
+    clearances = Clearances(scheduler, SHARD, lambda name: None)
     operations = [parts.operation(Kind.SEND, key, "add") for key in keys]
-    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder(), permits=permits)
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder(), clearances=clearances)
     ((_, _, commands),) = made.entries
     assert [(command.kind, command.key) for command in commands] == [(CommandKind.UPGRADE, "k000"), (CommandKind.SEND, "k000")]
     assert [operation for _, operation, _ in made.waiting] == operations[1:]
@@ -690,8 +690,8 @@ def test_an_exhausted_balance_admits_only_duplicates(monkeypatch: pytest.MonkeyP
 def test_a_deletion_does_not_wait_for_slow_viewers_but_a_message_does() -> None:
     parts = ready()
     message, deletion = parts.operation(Kind.SEND, "a", "add"), Operation(2, Kind.DELETE, "tally", "a", "root@acme")
-    permits = Permits(Scheduler(), SHARD, Wait)
-    made = parts.batcher.make_entries([(STREAM, [message, deletion])], parts.now_ms, ReadyBuilder(), permits=permits)
+    clearances = Clearances(Scheduler(), SHARD, Wait)
+    made = parts.batcher.make_entries([(STREAM, [message, deletion])], parts.now_ms, ReadyBuilder(), clearances=clearances)
     assert (made.waiting, made.entries[0][1]) == ([(STREAM, message, Wait(("tally", "a")))], [(STREAM, 2)])
 
 
@@ -922,7 +922,7 @@ def test_a_paused_validation_ends_the_step(monkeypatch: pytest.MonkeyPatch) -> N
     parts = ready()
     large = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
     other = parts.operation(Kind.CREATE, "b")
-    made = make_batch(parts, large, other, permits=Permits(Scheduler(), SHARD, lambda name: None))
+    made = make_batch(parts, large, other, clearances=Clearances(Scheduler(), SHARD, lambda name: None))
     assert ([operation for _, operation, _ in made.waiting], made.left) == ([large], [(STREAM, [other])])
 
 
@@ -938,7 +938,7 @@ def test_the_sender_is_charged_for_each_slice_of_a_validation(monkeypatch: pytes
     account = scheduler.shares.space("tally", clock.now_ms).principal("alice@acme", clock.now_ms)
     level_ms = account.level_ms
     large = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
-    make_batch(parts, large, permits=Permits(scheduler, SHARD, lambda name: None))
+    make_batch(parts, large, clearances=Clearances(scheduler, SHARD, lambda name: None))
     assert account.level_ms == raise_level(level_ms, 103, 3)
 
 
@@ -962,8 +962,8 @@ def test_a_large_document_is_loaded_in_slices_only_if_its_message_can_wait(can_w
     parts = ready()
     live = parts.live("a")
     monkeypatch.setattr(DocumentCache, "find", find)
-    permits = Permits(Scheduler(), SHARD, lambda name: None) if can_wait else None
-    made = make_batch(parts, parts.operation(Kind.SEND, "a", "add"), permits=permits)
+    clearances = Clearances(Scheduler(), SHARD, lambda name: None) if can_wait else None
+    made = make_batch(parts, parts.operation(Kind.SEND, "a", "add"), clearances=clearances)
     assert ([wait for _, _, wait in made.waiting], list_sizes(made)) == (([Wait(live.id)], []) if can_wait else ([], [1]))
 
 

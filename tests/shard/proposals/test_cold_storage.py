@@ -114,6 +114,6 @@ def test_any_use_keeps_a_document_from_being_offloaded(use):
     if use != "evicted":
         replica.reader.totals = SimpleNamespace(awaits_upgrade=lambda *name: name == (A if use == "outdated" else B))
     replica.fanout = SimpleNamespace(shows=lambda name: use == "shown")
-    permits = None if use == "evicted" else SimpleNamespace(jobs={A if use == "jobs" else B})
-    replica.proposer = SimpleNamespace(proposals=SimpleNamespace(permits=permits))
+    clearances = None if use == "evicted" else SimpleNamespace(jobs={A if use == "jobs" else B})
+    replica.proposer = SimpleNamespace(proposals=SimpleNamespace(clearances=clearances))
     assert is_used(replica, A, 10) == (use not in ("none", "evicted"))

@@ -149,7 +149,7 @@ def test_a_leader_that_cannot_propose_rejects_new_and_queued_commands(obstruct, 
     assert (proposer.due_ms, replica.raft.last_index) == (math.inf, last_index)
 
 
-def test_entries_that_raft_rejects_return_their_permits_and_fail_with_the_queue():
+def test_entries_that_raft_rejects_return_their_clearances_and_fail_with_the_queue():
     replica = Replica()
     replica.accepts = False
     replica.propose(messages=2, alarms=2)

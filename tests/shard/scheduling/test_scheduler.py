@@ -18,9 +18,9 @@ from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.parked import BusyCommand, BusyRead
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import RESET_MS
+from cluster.shard.scheduling.clearances import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, Clearances, MustWait, Wait
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
-from cluster.shard.scheduling.permits import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, MustWait, Permits, Wait
 from cluster.shard.scheduling.read_scheduler import DIRECT_MS, EXPORTS, REST_MS, TURN_MS, VIEWS, ReadScheduler
 from cluster.shard.scheduling.scheduler import NOTABLE_MS, Claimant, Scheduler, handler_of
 from cluster.shard.scheduling.slow_lane import COMMIT_MS, PAUSE, PAUSE_MS_MIN, SHARE
@@ -31,12 +31,12 @@ SEND, ALARM = CommandKind.SEND, CommandKind.ALARM
 
 
 class Node:
-    """A scheduler with a clock that only runs advance, and the permits and reads of shard 1."""
+    """A scheduler with a clock that only runs advance, and the clearances and reads of shard 1."""
 
     def __init__(self, cpu_ms=math.inf):
         self.now_ms, self.views, self.served = 1_000.0, {}, []
         self.scheduler = Scheduler(clock=lambda: self.now_ms, turn_cpu_ms=lambda: cpu_ms)
-        self.permits, self.reads = Permits(self.scheduler, 1, self.views.get), ReadScheduler(self.scheduler, 1)
+        self.clearances, self.reads = Clearances(self.scheduler, 1, self.views.get), ReadScheduler(self.scheduler, 1)
 
     def cost(self, kind=SEND, channel="add"):
         return self.scheduler.cost_of(handler_of("shop", kind, channel, ANN))
@@ -50,9 +50,9 @@ class Node:
     def check(self, name=A, who=ANN, kind=SEND, *, begin=True, **options):
         """Return what a command must wait for, or None."""
         if begin:
-            self.grant = self.permits.begin(self.now_ms)
+            self.grant = self.clearances.begin(self.now_ms)
         try:
-            return self.permits.check(name, who, kind, "add", **options)
+            return self.clearances.check(name, who, kind, "add", **options)
         except MustWait as error:
             return error.wait
 
@@ -202,15 +202,15 @@ def test_inline_gates_are_rejected_while_their_space_exceeds_its_share(deploys):
 def test_the_commands_of_clients_wait_behind_background_commands_for_a_limited_time():
     node, alarm = Node(), make_command(ALARM)
     for passed_ms in (0, 100):
-        node.permits.note_queued(alarm, node.now_ms + passed_ms)
-    node.permits.note_dequeued(alarm)
+        node.clearances.note_queued(alarm, node.now_ms + passed_ms)
+    node.clearances.note_dequeued(alarm)
     node.now_ms += PRECEDENCE_MS - 1
     assert (node.check(), node.check(B), node.check(job=True)) == (Wait(NEXT_ENTRY, node.now_ms + IDLE_MS), None, None)
 
     node.now_ms += 1
-    assert (node.check(), node.permits.backlog) == (None, {"shop": 1})
-    node.permits.note_dequeued(alarm)
-    assert (node.permits.jobs, dict(node.permits.backlog)) == ({}, {})
+    assert (node.check(), node.clearances.backlog) == (None, {"shop": 1})
+    node.clearances.note_dequeued(alarm)
+    assert (node.clearances.jobs, dict(node.clearances.backlog)) == ({}, {})
 
 
 def test_only_urgent_commands_pass_lagging_viewers_and_none_overtakes_its_sender():
@@ -225,12 +225,12 @@ def test_a_full_window_reopens_with_its_entry_and_wakes_the_other_shards(applied
     node = Node()
     cost = node.cost()
     cost.finish(node.now_ms, 1, applied=True)
-    assert (node.check(), node.permits.start(make_command())) == (None, cost)
-    assert (node.permits.repeat(cost), node.permits.repeat(cost)) == (True, False)
+    assert (node.check(), node.clearances.start(make_command())) == (None, cost)
+    assert (node.clearances.repeat(cost), node.clearances.repeat(cost)) == (True, False)
     assert node.check(B, begin=False) == Wait(cost, cost=cost)
 
     cost.waiting = {1: None, 2: None}
-    node.permits.finish(node.grant, applied=applied)
+    node.clearances.finish(node.grant, applied=applied)
     assert (cost.room(node.now_ms), list(node.scheduler.notified)) == (window, [2])
 
 
@@ -242,12 +242,12 @@ def test_an_expensive_command_holds_the_slow_lane_until_it_is_concluded(applied)
     assert node.check() == Wait(SLOW_LANE, cost=node.cost())
 
     node.now_ms += PAUSE_MS_MIN
-    assert (node.check(), node.permits.start(make_command())) == (None, None)
+    assert (node.check(), node.clearances.start(make_command())) == (None, None)
     assert lane.due_ms(Claimant(2, reads=True), node.now_ms) == node.now_ms + EXPENSIVE_MS + COMMIT_MS
     assert node.check(B, kind=ALARM, begin=False) is None
-    assert node.permits.start(make_command(ALARM, "b")) is node.cost(ALARM)
+    assert node.clearances.start(make_command(ALARM, "b")) is node.cost(ALARM)
 
-    node.permits.finish(node.grant, applied=applied)
+    node.clearances.finish(node.grant, applied=applied)
     assert (lane.opens_ms, list(node.scheduler.notified)) == (node.now_ms, [2] if applied else [])
 
 
@@ -256,7 +256,7 @@ def test_any_cheap_run_makes_expensive_runs_pause(activity):
     node = Node()
     if activity == "proposed":
         node.check()
-        node.permits.start(make_command())
+        node.clearances.start(make_command())
     elif activity == "applied":
         node.apply(1.0, (make_command(), 1))
     else:

@@ -204,7 +204,7 @@ class Replica:
         self.isolations = SimpleNamespace(unsafe_at=0, for_archive=lambda run: run)
         self.fanout = SimpleNamespace(shows=lambda name: False)
         self.reader = SimpleNamespace(totals=None)
-        self.proposer = SimpleNamespace(proposals=SimpleNamespace(permits=None))
+        self.proposer = SimpleNamespace(proposals=SimpleNamespace(clearances=None))
         self.cold = ColdQueue()
         self.leader_tasks = SimpleNamespace(find=lambda kind: self.cold, get=lambda kind: self.cold)
         self.services = SimpleNamespace(programs={SYSTEM_CODE: SimpleNamespace(load=lambda document, state: None)})

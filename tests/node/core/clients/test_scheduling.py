@@ -211,10 +211,10 @@ def test_a_full_backlog_pauses_a_space_without_losing_alarms(game, monkeypatch):
     monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 3)
     for key in "abcdef":
         game.send(key, "later", after_ms=1_000, steps=SLOW, count=3)
-    permits = game.leader.core.replicas[1].proposer.proposals.permits
+    clearances = game.leader.core.replicas[1].proposer.proposals.clearances
     longest = 0
-    while game.leader.core.replicas[1].proposer.due_ms < game.world.wall_ms + 60_000 or permits.jobs:
+    while game.leader.core.replicas[1].proposer.due_ms < game.world.wall_ms + 60_000 or clearances.jobs:
         game.world.run(50)
-        longest = max(longest, permits.backlog["game"])
+        longest = max(longest, clearances.backlog["game"])
     assert [game.log(key) for key in "abcdef"] == [["alarm"] * 3] * 6
     assert 0 < longest <= 6

@@ -13,7 +13,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.reads import totals
-from cluster.shard.scheduling.permits import Job
+from cluster.shard.scheduling.clearances import Job
 from tests.node.core.alarm_cluster import Worker, authored
 from tests.node.core.world import failure_of
 

@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.shard.model.entries import CommandKind, LogCommand
+from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Clearances, MustWait
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
-from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, MustWait, Permits
 from cluster.shard.scheduling.scheduler import BUSY_MAX, Scheduler, handler_of
 
 SEND, ANN = int(CommandKind.SEND), "ann@acme"
@@ -18,10 +18,10 @@ def scheduler():
     return scheduler
 
 
-def waits_for(permits, key, channel):
-    permits.begin(0.0)
+def waits_for(clearances, key, channel):
+    clearances.begin(0.0)
     try:
-        permits.check(("shop", key), ANN, SEND, channel)
+        clearances.check(("shop", key), ANN, SEND, channel)
     except MustWait as error:
         return error.wait.reason
     return None
@@ -30,17 +30,17 @@ def waits_for(permits, key, channel):
 @pytest.mark.parametrize(("busy", "reason"), [(BUSY_MAX // 2 - 1, None), (BUSY_MAX // 2, SLOW_LANE)])
 def test_no_slow_command_is_proposed_while_half_of_the_pauses_are_in_use(scheduler, busy, reason):
     scheduler.busy = dict.fromkeys(range(busy))
-    permits = Permits(scheduler, 1, lambda name: None, lambda name: None)
-    assert (waits_for(permits, "a", "report"), waits_for(permits, "b", "add")) == (reason, None)
+    clearances = Clearances(scheduler, 1, lambda name: None, lambda name: None)
+    assert (waits_for(clearances, "a", "report"), waits_for(clearances, "b", "add")) == (reason, None)
 
 
 @pytest.mark.parametrize(("run_wait", "reason"), [(lambda name: None, NEXT_ENTRY), (None, None)], ids=["on", "off"])
 def test_a_cheap_command_does_not_follow_a_slow_one_of_its_document_into_the_log(scheduler, run_wait, reason):
-    permits = Permits(scheduler, 1, lambda name: None, run_wait)
-    grant = permits.begin(0.0)
-    permits.check(("shop", "a"), ANN, SEND, "report")
-    permits.start(LogCommand(SEND, "shop", "a", "report", b"{}", ANN, b"", 0, 0, b""))
-    assert (waits_for(permits, "a", "add"), waits_for(permits, "b", "add")) == (reason, None)
+    clearances = Clearances(scheduler, 1, lambda name: None, run_wait)
+    grant = clearances.begin(0.0)
+    clearances.check(("shop", "a"), ANN, SEND, "report")
+    clearances.start(LogCommand(SEND, "shop", "a", "report", b"{}", ANN, b"", 0, 0, b""))
+    assert (waits_for(clearances, "a", "add"), waits_for(clearances, "b", "add")) == (reason, None)
 
-    permits.finish(grant, applied=True)
-    assert waits_for(permits, "a", "add") is None
+    clearances.finish(grant, applied=True)
+    assert waits_for(clearances, "a", "add") is None

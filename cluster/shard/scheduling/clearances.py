@@ -61,7 +61,7 @@ class MustWait(Exception):
 
 @dataclass(slots=True)
 class Grant:
-    """The permits of the entries that one step has proposed."""
+    """The clearances of the entries that one step has proposed."""
 
     runs: dict[HandlerCost, int] = field(default_factory=dict)
     slow: bool = False
@@ -69,7 +69,7 @@ class Grant:
     """The documents that are expected to pause."""
 
 
-class Permits:
+class Clearances:
     """The admission rules for one shard's commands.
 
     viewers_wait: returns what a document's commands must wait for, if its viewers have not been served.
@@ -114,7 +114,7 @@ class Permits:
         """The highest expected cost among the runs that were checked for the current command."""
 
     def begin(self, now_ms: float) -> Grant:
-        """Start a step, and return the record of its permits."""
+        """Start a step, and return the record of its clearances."""
         self._now_ms = now_ms
         self._grant = Grant()
         self._expected_ms = 0.0
@@ -139,7 +139,7 @@ class Permits:
         if not self.backlog[command.space]:
             del self.backlog[command.space]
 
-    # -- permits -----------------------------------------------------------------------------------------------------
+    # -- clearances --------------------------------------------------------------------------------------------------
 
     def check(self, name: Name, principal: str, kind: int, channel: str, *, job: bool = False, urgent: bool = False) -> None:
         """Raise MustWait unless a command may be proposed now.
@@ -210,7 +210,7 @@ class Permits:
         return True
 
     def finish(self, grant: Grant, *, applied: bool) -> None:
-        """Return the permits of entries that were applied or dropped."""
+        """Return the clearances of entries that were applied or dropped."""
         scheduler = self._scheduler
         now_ms = scheduler.clock()
         shard = self._claimant.shard
