@@ -22,7 +22,7 @@ from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.foundation.access import Access
 from cluster.foundation.session import spreading
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
-from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, Verdict
+from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, ReplyDecision
 from cluster.foundation.session.steering import Steering
 from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
 from cluster.router.sessions.session import Session
@@ -43,9 +43,9 @@ def _has_a_long_pause(scenario: Scenario) -> bool:
 
 @mutant("a write with an unknown outcome is not repeated", checker="answers")
 def unknown_outcome_taken_for_final(patch: Patch) -> None:
-    def judge(document: DocumentWrites, pending: PendingOperation, failure: Any) -> Verdict:
-        verdict: Verdict = original(document, pending, failure)
-        return Verdict.FINAL if failure is not None and failure.applied == "unknown" else verdict
+    def judge(document: DocumentWrites, pending: PendingOperation, failure: Any) -> ReplyDecision:
+        decision: ReplyDecision = original(document, pending, failure)
+        return ReplyDecision.FINAL if failure is not None and failure.applied == "unknown" else decision
 
     original = patch.set(DocumentWrites, "judge", judge)
 

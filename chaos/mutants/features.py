@@ -21,7 +21,7 @@ from cluster.node.core.clients.tallies import _Sum
 from cluster.shard.indexes.groups import RememberedGroups
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
-from cluster.shard.model.deduplication import DedupTable, Verdict
+from cluster.shard.model.deduplication import DedupTable, DeliveryDecision
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.events import EventBuffer
 from cluster.shard.model.outbox_queries import Fence
@@ -78,19 +78,19 @@ def position_of_the_creation(patch: Patch) -> None:
     original = patch.set(DocumentLinks, "take", take)
 
 
-def _judge_otherwise(patch: Patch, wrong: Verdict) -> None:
+def _judge_otherwise(patch: Patch, wrong: DeliveryDecision) -> None:
     """Let items run that should not for this reason."""
 
-    def judge(heard: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
-        verdict: Verdict = original(heard, sender, item, fence, epoch, senders_max)
-        return Verdict.RUN if verdict is wrong else verdict
+    def judge(heard: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> DeliveryDecision:
+        decision: DeliveryDecision = original(heard, sender, item, fence, epoch, senders_max)
+        return DeliveryDecision.RUN if decision is wrong else decision
 
     original = patch.set(DedupTable, "judge", judge)
 
 
 @mutant("a message runs again if its acknowledgement is lost", only("purse", faults=ALL), checker="sends")
 def item_runs_again(patch: Patch) -> None:
-    _judge_otherwise(patch, Verdict.REPEAT)
+    _judge_otherwise(patch, DeliveryDecision.REPEAT)
 
 
 @mutant("only the last of two increments by one principal counts", only("article"), checker="tallies")

@@ -32,7 +32,7 @@ from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown
 from cluster.foundation.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import DispatchedAsk, attempt
 from cluster.workers.calls import call
-from cluster.workers.delivery import CLOSED, Verdict, verdict_of
+from cluster.workers.delivery import CLOSED, AnswerResult, answer_result
 from cluster.workers.function_loop import FunctionLoop
 from cluster.workers.functions import Ask, Function
 from cluster.workers.ledger import Ledger
@@ -255,7 +255,7 @@ class _TaskBackend:
                 if isinstance(error, OutcomeUnknown) and "key" in error.details:
                     return error
                 # A rejection such as an expired token does not resolve an earlier attempt whose outcome is unknown.
-                in_doubt = protected_until_ms < math.inf and verdict_of(error) is Verdict.UNDECIDED
+                in_doubt = protected_until_ms < math.inf and answer_result(error) is AnswerResult.UNDECIDED
                 if not (in_doubt or is_inconclusive(error)):
                     return error
                 if error.applied is Applied.UNKNOWN:

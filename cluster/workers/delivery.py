@@ -51,7 +51,7 @@ HOLD: Final = timedelta(minutes=5)
 REDELIVERY: Final = Backoff(first=1, most=30)
 
 
-class Verdict(enum.Enum):
+class AnswerResult(enum.Enum):
     """The classification of a document's reply to a worker's answer, which determines what the worker does next.
 
     The module docstring lists the action for each case.
@@ -65,19 +65,19 @@ class Verdict(enum.Enum):
     FORGOTTEN = enum.auto()
 
 
-def verdict_of(error: ClusterError | None) -> Verdict:
+def answer_result(error: ClusterError | None) -> AnswerResult:
     """Classify the reply to an answer."""
     if error is None or "kept" in error.details:
-        return Verdict.CONSUMED
+        return AnswerResult.CONSUMED
     if isinstance(error, CLOSED):
-        return Verdict.CLOSED
+        return AnswerResult.CLOSED
     if isinstance(error, OutcomeUnknown):
-        return Verdict.FORGOTTEN
+        return AnswerResult.FORGOTTEN
     if isinstance(error, InvalidPayload | TooLarge | HandlerRefused | Poisoned | UploadLost):
-        return Verdict.REJECTED
+        return AnswerResult.REJECTED
     if isinstance(error, BudgetExceeded) and error.details.get("limit") in BudgetExceeded.ABORTS:
-        return Verdict.REJECTED
-    return Verdict.FAILED if isinstance(error, AnsweredError) else Verdict.UNDECIDED
+        return AnswerResult.REJECTED
+    return AnswerResult.FAILED if isinstance(error, AnsweredError) else AnswerResult.UNDECIDED
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,25 +172,25 @@ async def _answer(job: Job, answer: bytes, since: datetime | None) -> str:
     entry = job.entry
     backend = job.backend
     error = AskClosed() if entry.closed else await backend.answer(job.function.principal, ask, answer, since or backend.now())
-    verdict = verdict_of(error)
-    if error is None or verdict is Verdict.CONSUMED:
+    result = answer_result(error)
+    if error is None or result is AnswerResult.CONSUMED:
         entry.closed = True
         entry.consumed = answer
         return ""
 
-    match verdict:
-        case Verdict.CLOSED:
+    match result:
+        case AnswerResult.CLOSED:
             return "" if answer == entry.consumed else "the ask was already closed"
-        case Verdict.FAILED:
+        case AnswerResult.FAILED:
             entry.closed = True
             return error.message
-        case Verdict.REJECTED if isinstance(error, HandlerRefused):
+        case AnswerResult.REJECTED if isinstance(error, HandlerRefused):
             why = error.details.get("name") or error.message
             await _refuse(job, why)
             return why
-        case Verdict.REJECTED:
+        case AnswerResult.REJECTED:
             return await _reject(job, error.message)
-        case Verdict.FORGOTTEN:  # the document may rely on the answer, so undoing it is unsafe
+        case AnswerResult.FORGOTTEN:  # the document may rely on the answer, so undoing it is unsafe
             shown = answer[:200].decode(errors="replace")
             backend.report(f"it is unknown whether {ask.document} accepted {shown} for ask {ask.id}, so it is not undone")
             return ""
@@ -209,12 +209,12 @@ async def _refuse(job: Job, reason: str) -> bool:
     """Close an ask without an answer. Returns False if it was already closed, or may have been. Raises _Postponed."""
     text = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode()
     error = await job.backend.refuse(job.function.principal, job.ask, text)
-    verdict = verdict_of(error)
+    result = answer_result(error)
     # A handler can refuse an answer, but cannot prevent an ask from being closed.
-    if error is None or verdict in (Verdict.CONSUMED, Verdict.FAILED) or isinstance(error, HandlerRefused):
+    if error is None or result in (AnswerResult.CONSUMED, AnswerResult.FAILED) or isinstance(error, HandlerRefused):
         job.entry.closed = True
         return True
-    if verdict in (Verdict.CLOSED, Verdict.FORGOTTEN):
+    if result in (AnswerResult.CLOSED, AnswerResult.FORGOTTEN):
         return False
     raise _Postponed(f"{reason}, and the ask cannot be closed: {error.message}")
 

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from cluster.documents.runtime import UNDO_PREFIX
-from cluster.workers.delivery import HOLD, Job, Verdict, try_undo, verdict_of
+from cluster.workers.delivery import HOLD, AnswerResult, Job, answer_result, try_undo
 from cluster.workers.functions import Function
 from cluster.workers.requests import RequestType
 
@@ -28,9 +28,9 @@ async def undo_dropped(job: Job, value: Any) -> None:
     pause = await try_undo(original, _convert_answer(job.function, value), "a flow dropped it", ask.attempt)
     if pause is not None:
         backend.give_back(ask, pause)
-    elif verdict_of(await backend.answer(job.function.principal, ask, b"null", backend.now())) in (
-        Verdict.CONSUMED,
-        Verdict.CLOSED,
+    elif answer_result(await backend.answer(job.function.principal, ask, b"null", backend.now())) in (
+        AnswerResult.CONSUMED,
+        AnswerResult.CLOSED,
     ):
         job.entry.closed = True
         backend.finish(ask)

@@ -21,7 +21,7 @@ from cluster.foundation.session.client_events import (
 )
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
-from cluster.foundation.session.table import Answer, SessionTable, Verdict, payload_digest
+from cluster.foundation.session.table import Answer, SessionDecision, SessionTable, payload_digest
 
 KEYS = ("a", "b", "c")
 FATES = ("run", "run", "run", "unavailable", "overloaded", "lost answer", "swallow")
@@ -55,14 +55,14 @@ class Server:
         document = self.documents[operation.key]
         if operation.payload.startswith(b"absent"):
             # judged at apply by state, after the table: its number is not used up.
-            verdict, _, expected = document.table.judge(operation.session, operation.sequence, b"")
-            if verdict is Verdict.RUN:
+            decision, _, expected = document.table.judge(operation.session, operation.sequence, b"")
+            if decision is SessionDecision.RUN:
                 return Reply(operation.id, failure=Failure("UNKNOWN_DOCUMENT", "absent", False, "no"))
-            return self.verdict(operation, verdict, None, expected)
+            return self.decision(operation, decision, None, expected)
         digest = payload_digest(operation.kind, operation.channel, operation.payload)
-        verdict, stored, expected = document.table.judge(operation.session, operation.sequence, digest)
-        if verdict is not Verdict.RUN:
-            return self.verdict(operation, verdict, stored, expected)
+        decision, stored, expected = document.table.judge(operation.session, operation.sequence, digest)
+        if decision is not SessionDecision.RUN:
+            return self.decision(operation, decision, stored, expected)
         document.index += 1
         code = REFUSED if operation.payload.startswith(b"refuse") else OK
         if code == OK:
@@ -71,15 +71,15 @@ class Server:
         document.table.record(operation.session, operation.acked_through, answer, WINDOW, SESSIONS_MAX, SESSIONS_MAX)
         return self.stored(operation, answer)
 
-    def verdict(self, operation: Operation, verdict: Verdict, stored: Answer | None, expected: int) -> Reply:
-        if verdict is Verdict.REPEAT:
+    def decision(self, operation: Operation, decision: SessionDecision, stored: Answer | None, expected: int) -> Reply:
+        if decision is SessionDecision.REPEAT:
             assert stored is not None
             return self.stored(operation, stored)
         reason, retryable, applied = {
-            Verdict.REUSED: ("KEY_REUSED", False, "no"),
-            Verdict.GAP: ("SEQUENCE_GAP", True, "no"),
-            Verdict.UNKNOWN: ("OUTCOME_UNKNOWN", False, "unknown"),
-        }[verdict]
+            SessionDecision.REUSED: ("KEY_REUSED", False, "no"),
+            SessionDecision.GAP: ("SEQUENCE_GAP", True, "no"),
+            SessionDecision.UNKNOWN: ("OUTCOME_UNKNOWN", False, "unknown"),
+        }[decision]
         return Reply(operation.id, failure=Failure(reason, "", retryable, applied, 0, {"expected": str(expected)}))
 
     @staticmethod

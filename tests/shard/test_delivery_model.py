@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from cluster.documents.runtime import ABSENT, LOST, ItemId
-from cluster.shard.model.deduplication import DedupEntry, DedupTable, Verdict
+from cluster.shard.model.deduplication import DedupEntry, DedupTable, DeliveryDecision
 from cluster.shard.model.outbox_queries import DedupState, Fence, TargetStatus
 from cluster.shard.proposals.delivery import DeliveryAction, DeliveryOutcome, DeliveryStateMachine
 
@@ -164,12 +164,12 @@ class World:
     def deliver(self, item: ItemId, fence: Fence) -> DeliveryOutcome | None:
         if self.standing is not TargetStatus.ALIVE:
             return None
-        verdict = self.items.judge(SENDER, item, fence, self.epoch, 1)
-        if verdict is Verdict.REPEAT:
+        decision = self.items.judge(SENDER, item, fence, self.epoch, 1)
+        if decision is DeliveryDecision.REPEAT:
             last = self.items.last(SENDER)
             assert last is not None
             return DeliveryOutcome(last.code)
-        if verdict is not Verdict.RUN:
+        if decision is not DeliveryDecision.RUN:
             return None
         code = self.source.choice((DONE, DONE, REFUSED))
         self.runs[item] += 1
@@ -269,9 +269,9 @@ def test_removing_any_shard_rule_breaks_the_model(rule: str) -> None:
 def repeats_run(patch: pytest.MonkeyPatch) -> None:
     judge = DedupTable.judge
 
-    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
-        verdict = judge(items, sender, item, fence, epoch, most)
-        return Verdict.RUN if verdict is Verdict.REPEAT else verdict
+    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> DeliveryDecision:
+        decision = judge(items, sender, item, fence, epoch, most)
+        return DeliveryDecision.RUN if decision is DeliveryDecision.REPEAT else decision
 
     patch.setattr(DedupTable, "judge", judged)
 
@@ -279,9 +279,9 @@ def repeats_run(patch: pytest.MonkeyPatch) -> None:
 def fences_ignored(patch: pytest.MonkeyPatch) -> None:
     judge = DedupTable.judge
 
-    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> Verdict:
-        verdict = judge(items, sender, item, fence, epoch, most)
-        return Verdict.RUN if verdict is Verdict.FENCED else verdict
+    def judged(items: DedupTable, sender: str, item: ItemId, fence: Fence, epoch: int, most: int) -> DeliveryDecision:
+        decision = judge(items, sender, item, fence, epoch, most)
+        return DeliveryDecision.RUN if decision is DeliveryDecision.FENCED else decision
 
     patch.setattr(DedupTable, "judge", judged)
 

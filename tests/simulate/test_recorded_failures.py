@@ -125,7 +125,7 @@ def test_no_other_module_starts_author_code():
         if re.search(rb"(METER|meter)\.begin\(", path.read_bytes())
     }
     assert starting == {
-        "documents/declaration/stateless_gate.py",  # `Verdict.failure`
+        "documents/declaration/stateless_gate.py",  # `GateResult.failure`
         "documents/views/evaluator.py",  # `Instance.read_failures`
         "documents/execution/command_gate.py",  # `Outcome.error`
         "documents/execution/instance.py",  # `Outcome.error`

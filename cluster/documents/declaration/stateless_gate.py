@@ -11,7 +11,7 @@ from cluster.documents.handlers.author_errors import budget_error, check_no_faul
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import ALL_DOCUMENTS, QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
-from cluster.documents.runtime import CodeFailure, Settings, Verdict
+from cluster.documents.runtime import CodeFailure, GateResult, Settings
 from cluster.errors import shortened
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Principal
@@ -44,16 +44,16 @@ class StatelessGate:
         """Whether the policy is `anyone`."""
         return self.function is anyone
 
-    def admits(self, who: Principal) -> Verdict:
+    def admits(self, who: Principal) -> GateResult:
         """Whether a principal passes the gate. Raises ApplyHalted for a fault in the runtime."""
         if self.is_open:
-            return Verdict(True)
+            return GateResult(True)
         try:
             return QUARANTINE.run((type(self._owner).__module__, ALL_DOCUMENTS, self._what), partial(self._run, who))
         except ReadAborted as aborted:
-            return self._failure_verdict(aborted.diagnostic, 0)
+            return self._failure_result(aborted.diagnostic, 0)
 
-    def _run(self, who: Principal) -> Verdict:
+    def _run(self, who: Principal) -> GateResult:
         """Evaluate the policy under a budget. Raises Runaway or another ApplyHalted."""
         try:  # the guard may raise anywhere between `begin` and `end`
             METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
@@ -71,7 +71,7 @@ class StatelessGate:
         except FAULTS as error:
             METER.end()
             raise halt_for(error, "a gate") from error
-        return Verdict(admitted, steps) if failed is None else self._failure_verdict(text, steps)
+        return GateResult(admitted, steps) if failed is None else self._failure_result(text, steps)
 
     def _describe(self, error: BaseException) -> str:
         """Format an error. This may run author code, so call it while metering."""
@@ -79,5 +79,5 @@ class StatelessGate:
             return budget_error(error, self.files, Settings(steps_max=GATE_STEPS_MAX, call_depth_max=GATE_DEPTH_MAX))
         return shortened(traceback_of(error, self.files, self.function))
 
-    def _failure_verdict(self, text: str, steps: int) -> Verdict:
-        return Verdict(False, steps, CodeFailure(self._what, read_error_id(type(self._owner).__module__, self._what), text))
+    def _failure_result(self, text: str, steps: int) -> GateResult:
+        return GateResult(False, steps, CodeFailure(self._what, read_error_id(type(self._owner).__module__, self._what), text))

@@ -53,7 +53,7 @@ from cluster.foundation.session.client_watch import DeltaFit, WatchEndAction, Wa
 from cluster.foundation.session.client_writes import (
     DocumentWrites,
     PendingOperation,
-    Verdict,
+    ReplyDecision,
     after_lost_attempt,
     excess,
     out_of_time,
@@ -367,8 +367,8 @@ class ClientSession:
 
         document = pending.document
         document.in_flight -= 1
-        verdict = document.judge(pending, reply.failure)
-        if verdict is Verdict.FINAL:
+        decision = document.judge(pending, reply.failure)
+        if decision is ReplyDecision.FINAL:
             document.failures = 0
             sent = document.sent
             if sent[0] is pending:
@@ -379,7 +379,7 @@ class ClientSession:
                 reply = after_lost_attempt(reply)
             self._conclude(pending, reply)
         else:
-            self._block(document, reply.failure, verdict)
+            self._block(document, reply.failure, decision)
         self._ready[document] = None
 
     def _too_late(self, pending: PendingOperation, failure: Failure | None, again_ms: float) -> bool:
@@ -425,7 +425,7 @@ class ClientSession:
             pending.document.saw(reply.epoch, reply.index)
         self._effects.happened.append(Answered(pending.intent.ticket, reply))
 
-    def _block(self, document: DocumentWrites, failure: Failure | None, verdict: Verdict) -> None:
+    def _block(self, document: DocumentWrites, failure: Failure | None, decision: ReplyDecision) -> None:
         """Suspend the writes to this document. All unanswered writes are later resent in order."""
         document.blocked = True
         if not document.failed:
@@ -433,7 +433,7 @@ class ClientSession:
             document.failures += 1
             if document.forgotten and document.failures % FORGOTTEN_MAX == 0:
                 self._effects.disconnect = True
-        if verdict is Verdict.RESEND_LATER:
+        if decision is ReplyDecision.RESEND_LATER:
             self._effects.note_rejection(failure)
             again_ms = self._now_ms + self._pauses.length_ms(document.failures, failure)
             is_overloaded = failure is not None and failure.reason == Overloaded.reason

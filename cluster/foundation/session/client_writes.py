@@ -84,7 +84,7 @@ class PendingOperation:
         self.settled = False
 
 
-class Verdict(enum.Enum):
+class ReplyDecision(enum.Enum):
     """The effect of a reply on a write: the write is finished, or must be resent immediately or after a delay."""
 
     FINAL = "final"
@@ -177,13 +177,13 @@ class DocumentWrites:
         self.resend_at_ms = now_ms
         self.expected = None
 
-    def judge(self, pending: PendingOperation, failure: Failure | None) -> Verdict:
+    def judge(self, pending: PendingOperation, failure: Failure | None) -> ReplyDecision:
         """Classify the reply to an attempt, and record which sequence numbers are consumed."""
         if failure is None or failure.reason != SequenceGap.reason:  # a gap is only the result of an earlier rejection
             self.refusal = failure if failure is not None and failure.reason in _BOUNDS else None
         if failure is None or is_outcome(failure):
             self._mark_consumed(pending.sequence)
-            return Verdict.FINAL
+            return ReplyDecision.FINAL
         reason = failure.reason
         expected = _number(failure.details.get("expected"))
         if reason == SequenceGap.reason:
@@ -195,30 +195,30 @@ class DocumentWrites:
         if reason == OutcomeUnknown.reason and expected is not None:
             if expected > 0:
                 self._mark_consumed(pending.sequence)  # the document has the session but has evicted this reply
-                return Verdict.FINAL
+                return ReplyDecision.FINAL
             self.forgotten = True
             return self._again()
         if failure.applied != "no":
             pending.ambiguous = True
         if failure.retryable or reason == OutcomeUnknown.reason:
-            return Verdict.RESEND_LATER  # the document has stored no outcome yet, so a retry will reveal the result
+            return ReplyDecision.RESEND_LATER  # the document has stored no outcome yet, so a retry will reveal the result
         self.tainted = self.tainted or pending.ambiguous
-        return Verdict.FINAL
+        return ReplyDecision.FINAL
 
     def _mark_consumed(self, sequence: int) -> None:
         self.consumed_through = max(self.consumed_through, sequence)
 
-    def _resend_from(self, expected: int | None, pending: PendingOperation) -> Verdict:
+    def _resend_from(self, expected: int | None, pending: PendingOperation) -> ReplyDecision:
         if expected is None:
-            return Verdict.RESEND_LATER
+            return ReplyDecision.RESEND_LATER
         if expected <= pending.floor:
             self.forgotten = True  # the document has evicted the session
         self.expected = expected
         return self._again()
 
-    def _again(self) -> Verdict:
+    def _again(self) -> ReplyDecision:
         """Resend immediately, or with backoff after repeated failures."""
-        return Verdict.RESEND if self.failures < 2 else Verdict.RESEND_LATER
+        return ReplyDecision.RESEND if self.failures < 2 else ReplyDecision.RESEND_LATER
 
     def renumber(self, make_session: Callable[[], bytes]) -> list[PendingOperation]:
         """Assign sequence numbers to the unanswered writes for the next attempt. No attempt may be in flight.

@@ -61,7 +61,7 @@ LEAVING_AT_ONCE = 256
 _FINGERPRINT = struct.Struct(">II")
 
 
-class Verdict(enum.Enum):
+class SessionDecision(enum.Enum):
     """The session table's decision on a command: execute it, return a stored reply, or reject it."""
 
     RUN = "run"
@@ -170,7 +170,7 @@ def _bytes_of(answers: Iterable[Answer]) -> int:
     return sum([len(answer.body) for answer in answers])
 
 
-_RUN: tuple[Verdict, Answer | None, int] = (Verdict.RUN, None, 0)
+_RUN: tuple[SessionDecision, Answer | None, int] = (SessionDecision.RUN, None, 0)
 
 
 class SessionTable:
@@ -233,8 +233,8 @@ class SessionTable:
         sessions = RESTED_MEMORY_BYTES * len(self._rested) + SESSION_MEMORY_BYTES * len(self._sessions)
         return sessions + ANSWER_BYTES * self.answers + self.answers_bytes + forgotten
 
-    def judge(self, session: bytes, sequence: int, digest: bytes) -> tuple[Verdict, Answer | None, int]:
-        """Return the verdict on a command, the stored reply if it is a duplicate, and the expected sequence number.
+    def judge(self, session: bytes, sequence: int, digest: bytes) -> tuple[SessionDecision, Answer | None, int]:
+        """Return the decision on a command, the stored reply if it is a duplicate, and the expected sequence number.
 
         Does not modify the table. A command without a session always executes.
         """
@@ -247,17 +247,17 @@ class SessionTable:
         if not session:
             return _RUN
         if sequence < 0:
-            return Verdict.INVALID, None, 0
+            return SessionDecision.INVALID, None, 0
         if state is None:
             if sequence > 0 and created_ms(session) <= self.forgotten_before_ms:
-                return Verdict.UNKNOWN, None, 0
+                return SessionDecision.UNKNOWN, None, 0
             if sequence > 1:
-                return Verdict.GAP, None, 1
+                return SessionDecision.GAP, None, 1
             if self.forgotten_keys is not None and not sequence:
                 if session in self.forgotten_keys:
-                    return Verdict.FORGOTTEN, None, 0
+                    return SessionDecision.FORGOTTEN, None, 0
                 if self.forgotten_keys.full(session, self.now_ms):
-                    return Verdict.FULL, None, 0
+                    return SessionDecision.FULL, None, 0
             return _RUN
 
         expected = state.last + 1
@@ -265,15 +265,15 @@ class SessionTable:
         if 0 <= offset < len(state.answers):
             answer = state.answers[offset]
             if answer.digest != digest:
-                return Verdict.REUSED, answer, expected
-            return Verdict.REPEAT, answer, expected
+                return SessionDecision.REUSED, answer, expected
+            return SessionDecision.REPEAT, answer, expected
         if sequence > 0 and state.last == 0:
-            return Verdict.REUSED, None, expected  # an idempotency key has no later numbers
+            return SessionDecision.REUSED, None, expected  # an idempotency key has no later numbers
         if sequence > expected:
-            return Verdict.GAP, None, expected
+            return SessionDecision.GAP, None, expected
         if sequence or state.last:
-            return Verdict.UNKNOWN, None, expected
-        return Verdict.FORGOTTEN, None, expected
+            return SessionDecision.UNKNOWN, None, expected
+        return SessionDecision.FORGOTTEN, None, expected
 
     def record(self, session: bytes, acked_through: int, answer: Answer, window: int, sessions_max: int, keys_max: int) -> None:
         """Store the reply to an executed command, and drop the replies that the client has acknowledged.

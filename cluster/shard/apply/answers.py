@@ -1,4 +1,4 @@
-"""Converts stored outcomes and session table verdicts into the responses that clients receive."""
+"""Converts stored outcomes and session table decisions into the responses that clients receive."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from cluster.errors import (
 )
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Operation, Reply
-from cluster.foundation.session.table import Answer, Verdict
+from cluster.foundation.session.table import Answer, SessionDecision
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
@@ -132,17 +132,17 @@ def deliver(origins: list[Origin], replies: dict[int, Reply], offsets: Iterable[
         lane.append(replies[offset])
 
 
-def reply_to_verdict(
+def reply_to_decision(
     operation: int,
     kind: int,
     sent: LogCommand | Operation,
     live: LiveDocument,
-    verdict: Verdict,
+    decision: SessionDecision,
     stored: Answer | None,
     expected: int,
 ) -> Reply:
     """Return the response to a command that the session table does not allow to run."""
-    if verdict is Verdict.REPEAT:
+    if decision is SessionDecision.REPEAT:
         assert stored is not None, "a repeat has a stored response"
         # A retry can name a different channel than the original command, so its channel does not prove that the gate ran.
         is_stranger = stored.code == Code.REFUSED and of_stranger(live, Principal.parse(sent.principal)) is not None
@@ -151,17 +151,17 @@ def reply_to_verdict(
         return Reply(operation, stored.epoch, stored.index, body, failure_of_outcome(kind, stored.code, body))
 
     error: ClusterError
-    if verdict is Verdict.INVALID:
+    if decision is SessionDecision.INVALID:
         error = InvalidRequest("the sequence number must not be negative")
-    elif verdict is Verdict.REUSED:
+    elif decision is SessionDecision.REUSED:
         error = KeyReused(
             "this sequence number or idempotency key was already used with a different payload", expected=expected
         )
-    elif verdict is Verdict.GAP:
+    elif decision is SessionDecision.GAP:
         error = SequenceGap(f"the session's next sequence number for this document must be {expected}", expected=expected)
-    elif verdict is Verdict.FORGOTTEN:
+    elif decision is SessionDecision.FORGOTTEN:
         error = OutcomeUnknown("this idempotency key was already used, and its response is no longer stored", key="forgotten")
-    elif verdict is Verdict.FULL:
+    elif decision is SessionDecision.FULL:
         error = Overloaded(
             "the document has received too many idempotency keys in a short time", retry_after_ms=1_000, bound="keys_max"
         )

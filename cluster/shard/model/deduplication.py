@@ -40,7 +40,7 @@ class DedupEntry(Struct, frozen=True, array_like=True):
     answer: bytes
 
 
-class Verdict(enum.Enum):
+class DeliveryDecision(enum.Enum):
     """The deduplication decision for a message from another document."""
 
     RUN = "run"
@@ -74,16 +74,16 @@ class DedupTable:
         """Return a sender's last message, if it is in the table."""
         return self._last.get(sender)
 
-    def judge(self, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> Verdict:
+    def judge(self, sender: str, item: ItemId, fence: Fence, epoch: int, senders_max: int) -> DeliveryDecision:
         """Decide how to treat a message, without changing the table. `epoch` is the document's, and `senders_max` is the
         capacity.
         """
         known = self._last.get(sender)
         if known is not None and item <= known.item:
-            return Verdict.REPEAT if item == known.item else Verdict.PASSED
+            return DeliveryDecision.REPEAT if item == known.item else DeliveryDecision.PASSED
         if fence[0] != epoch or (known is None and fence[1] != self.forgets):
-            return Verdict.FENCED
-        return Verdict.FULL if known is None and len(self._last) >= senders_max else Verdict.RUN
+            return DeliveryDecision.FENCED
+        return DeliveryDecision.FULL if known is None and len(self._last) >= senders_max else DeliveryDecision.RUN
 
     def remember(self, heard: DedupEntry) -> None:
         """Record an executed message."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster.documents.runtime import Verdict
+from cluster.documents.runtime import GateResult
 from cluster.ids import DocumentId, Principal
 from cluster.shard.model.failures import OnFailure, record_failure
 from cluster.shard.model.usage import Usage
@@ -24,12 +24,12 @@ class StatelessGates:
     on_failure: OnFailure
     time_ms: Callable[[], int]
 
-    def admits(self, gate: Callable[[Principal], Verdict], space: str, caller: str) -> bool:
+    def admits(self, gate: Callable[[Principal], GateResult], space: str, caller: str) -> bool:
         """Whether a gate of `space` admits `caller`. Raises Overloaded."""
         with self.scheduler.inline(space):
-            verdict = gate(Principal.parse(caller))
-        if verdict.steps:
-            self.usage.charge_read(space, "", caller, verdict.steps)
-        if verdict.failure is not None:
-            record_failure(self.on_failure, verdict.failure, DocumentId(space, ""), caller, self.time_ms())
-        return verdict.admitted
+            result = gate(Principal.parse(caller))
+        if result.steps:
+            self.usage.charge_read(space, "", caller, result.steps)
+        if result.failure is not None:
+            record_failure(self.on_failure, result.failure, DocumentId(space, ""), caller, self.time_ms())
+        return result.admitted

@@ -26,7 +26,7 @@ export class Final extends Error {
 const pauseMs = ({ firstMs, mostMs }, attempt) => Math.min(mostMs, firstMs * 2 ** (attempt - 1)) * (1 - Math.random() / 2);
 const retrying = (ms) => `retrying in ${(ms / 1000).toFixed(1)} s`;
 
-/** Classifies the reply to an answer, like `verdict_of` in delivery.py. */
+/** Classifies the reply to an answer, like `answer_result` in delivery.py. */
 export function verdictOf(error) {
   if (!error || error.details?.kept !== undefined) return "consumed";
   const { reason, details } = error;

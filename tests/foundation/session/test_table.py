@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.foundation.session import table as tables
-from cluster.foundation.session.table import Answer, SessionTable, StoredTable, Verdict, payload_digest
+from cluster.foundation.session.table import Answer, SessionDecision, SessionTable, StoredTable, payload_digest
 
 WINDOW, SESSIONS, KEYS = 8, 4, 3
 
@@ -17,21 +17,21 @@ def session(number: int, made_ms: int = 1_000) -> bytes:
     return made_ms.to_bytes(6, "big") + number.to_bytes(10, "big")
 
 
-def run(table: SessionTable, who: bytes, sequence: int, acked: int = 0, payload: bytes = b"{}") -> Verdict:
+def run(table: SessionTable, who: bytes, sequence: int, acked: int = 0, payload: bytes = b"{}") -> SessionDecision:
     """Judge, and record when it runs."""
     digest = payload_digest(2, "add", payload)
-    verdict, _, _ = table.judge(who, sequence, digest)
-    if verdict is Verdict.RUN:
+    decision, _, _ = table.judge(who, sequence, digest)
+    if decision is SessionDecision.RUN:
         table.record(who, acked, Answer(sequence, digest, 0, b"%d" % sequence, 1, sequence), WINDOW, SESSIONS, KEYS)
-    return verdict
+    return decision
 
 
 def test_sequences_run_once_and_in_order() -> None:
     table, who = SessionTable(), session(1)
-    assert [run(table, who, sequence) for sequence in (1, 2, 3)] == [Verdict.RUN] * 3
-    assert run(table, who, 2) is Verdict.REPEAT
-    assert run(table, who, 5) is Verdict.GAP
-    assert run(table, who, 4) is Verdict.RUN
+    assert [run(table, who, sequence) for sequence in (1, 2, 3)] == [SessionDecision.RUN] * 3
+    assert run(table, who, 2) is SessionDecision.REPEAT
+    assert run(table, who, 5) is SessionDecision.GAP
+    assert run(table, who, 4) is SessionDecision.RUN
 
 
 def test_a_repeat_gets_its_first_answer_and_another_payload_is_refused() -> None:
@@ -40,28 +40,28 @@ def test_a_repeat_gets_its_first_answer_and_another_payload_is_refused() -> None
     _, answer, _ = table.judge(who, 1, payload_digest(2, "add", b"{}"))
     assert answer is not None
     assert (answer.body, answer.index) == (b"1", 1)
-    assert run(table, who, 1, payload=b'{"a":1}') is Verdict.REUSED
+    assert run(table, who, 1, payload=b'{"a":1}') is SessionDecision.REUSED
 
 
 def test_a_session_starts_at_one() -> None:
-    verdict, _, expected = SessionTable().judge(session(1), 3, b"")
-    assert (verdict, expected) == (Verdict.GAP, 1)
+    decision, _, expected = SessionTable().judge(session(1), 3, b"")
+    assert (decision, expected) == (SessionDecision.GAP, 1)
 
 
 def test_acknowledged_answers_are_forgotten_and_a_late_repeat_is_unknown_not_run() -> None:
     table, who = SessionTable(), session(1)
     for sequence in range(1, 6):
         run(table, who, sequence, acked=sequence - 1)
-    assert run(table, who, 2) is Verdict.UNKNOWN
-    assert run(table, who, 5) is Verdict.REPEAT
+    assert run(table, who, 2) is SessionDecision.UNKNOWN
+    assert run(table, who, 5) is SessionDecision.REPEAT
 
 
 def test_answers_beyond_the_window_go_oldest_first() -> None:
     table, who = SessionTable(), session(1)
     for sequence in range(1, WINDOW + 3):
         run(table, who, sequence)
-    assert run(table, who, 2) is Verdict.UNKNOWN
-    assert run(table, who, 3) is Verdict.REPEAT
+    assert run(table, who, 2) is SessionDecision.UNKNOWN
+    assert run(table, who, 3) is SessionDecision.REPEAT
 
 
 def test_an_evicted_session_is_never_executed_again() -> None:
@@ -70,17 +70,17 @@ def test_an_evicted_session_is_never_executed_again() -> None:
     for number in range(SESSIONS + 1):
         run(table, session(number, 1_000 + number), 1)
     assert table.forgotten_before_ms == 1_000
-    assert run(table, session(0, 1_000), 1) is Verdict.UNKNOWN
-    assert run(table, session(0, 1_000), 2) is Verdict.UNKNOWN
-    assert run(table, session(99, 2_000), 1) is Verdict.RUN
+    assert run(table, session(0, 1_000), 1) is SessionDecision.UNKNOWN
+    assert run(table, session(0, 1_000), 2) is SessionDecision.UNKNOWN
+    assert run(table, session(99, 2_000), 1) is SessionDecision.RUN
 
 
 def test_an_idempotency_key_runs_once_in_any_order() -> None:
     table = SessionTable()
     keys = [b"k" * 15 + bytes((number,)) for number in range(3)]
-    assert [run(table, key, 0) for key in keys] == [Verdict.RUN] * 3
-    assert [run(table, key, 0) for key in reversed(keys)] == [Verdict.REPEAT] * 3
-    assert run(table, keys[0], 0, payload=b"[]") is Verdict.REUSED
+    assert [run(table, key, 0) for key in keys] == [SessionDecision.RUN] * 3
+    assert [run(table, key, 0) for key in reversed(keys)] == [SessionDecision.REPEAT] * 3
+    assert run(table, keys[0], 0, payload=b"[]") is SessionDecision.REUSED
 
 
 def test_evicting_an_idempotency_key_does_not_age_out_sessions() -> None:
@@ -88,7 +88,7 @@ def test_evicting_an_idempotency_key_does_not_age_out_sessions() -> None:
     for number in range(SESSIONS + 2):
         run(table, b"\xff" * 15 + bytes((number,)), 0)
     assert table.forgotten_before_ms == 0
-    assert run(table, session(1), 1) is Verdict.RUN
+    assert run(table, session(1), 1) is SessionDecision.RUN
 
 
 def test_answers_have_a_limit_in_bytes_and_the_least_recently_used_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,15 +96,15 @@ def test_answers_have_a_limit_in_bytes_and_the_least_recently_used_go_first(monk
     monkeypatch.setattr(tables, "ANSWERS_BYTES_MAX", 3)
     table, key, first, second = SessionTable(), b"\xff" * 16, session(1), session(2)
     for who, sequence in ((key, 0), (first, 1), (second, 1), (second, 2), (second, 3), (first, 2)):
-        assert run(table, who, sequence) is Verdict.RUN
+        assert run(table, who, sequence) is SessionDecision.RUN
     again = SessionTable(table.to_stored())
     for same in (table, again):
         same.limit_answers(bodies_alone=True)
     assert again.to_stored() == table.to_stored()
-    assert {run(table, who, sequence) for who, sequence in ((first, 1), (first, 2), (second, 3))} == {Verdict.REPEAT}
-    assert {run(table, who, sequence) for who, sequence in ((second, 1), (second, 2))} == {Verdict.UNKNOWN}
-    assert run(table, key, 0) is Verdict.FORGOTTEN
-    assert run(table, first, 3) is Verdict.RUN
+    assert {run(table, who, sequence) for who, sequence in ((first, 1), (first, 2), (second, 3))} == {SessionDecision.REPEAT}
+    assert {run(table, who, sequence) for who, sequence in ((second, 1), (second, 2))} == {SessionDecision.UNKNOWN}
+    assert run(table, key, 0) is SessionDecision.FORGOTTEN
+    assert run(table, first, 3) is SessionDecision.RUN
 
 
 def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,15 +117,15 @@ def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch)
     assert table.answers == SESSIONS * WINDOW
     table.limit_answers()
     assert table.answers == sum(len(each.answers) for each in table.to_stored().sessions) == 14, "there is room for more"
-    assert run(table, session(0), WINDOW) is Verdict.UNKNOWN
-    assert run(table, session(SESSIONS - 1), WINDOW) is Verdict.REPEAT
-    assert run(table, session(0), WINDOW + 1) is Verdict.RUN
+    assert run(table, session(0), WINDOW) is SessionDecision.UNKNOWN
+    assert run(table, session(SESSIONS - 1), WINDOW) is SessionDecision.REPEAT
+    assert run(table, session(0), WINDOW + 1) is SessionDecision.RUN
 
 
 def test_a_request_without_a_session_is_not_remembered() -> None:
     table = SessionTable()
-    assert run(table, b"", 0) is Verdict.RUN
-    assert run(table, b"", 0) is Verdict.RUN
+    assert run(table, b"", 0) is SessionDecision.RUN
+    assert run(table, b"", 0) is SessionDecision.RUN
     assert len(table) == 0
 
 
@@ -139,9 +139,9 @@ def test_any_order_of_attempts_runs_each_sequence_at_most_once_and_in_order(step
     for number, sequence, behind in steps:
         done = ran.setdefault(number, [])
         acked = min(len(done), max(0, sequence - 1 - behind))
-        verdict = run(table, session(number), sequence, acked)
-        assert (verdict is Verdict.RUN) == (sequence == len(done) + 1)
-        if verdict is Verdict.RUN:
+        decision = run(table, session(number), sequence, acked)
+        assert (decision is SessionDecision.RUN) == (sequence == len(done) + 1)
+        if decision is SessionDecision.RUN:
             done.append(sequence)
     for done in ran.values():
         assert done == list(range(1, len(done) + 1))
@@ -178,9 +178,9 @@ def test_a_table_decides_the_same_however_often_its_record_is_written(steps: lis
 def test_a_negative_sequence_is_classified_and_never_runs() -> None:
     """Recording it would break the table's order, on every replica that applies it."""
     table, who = SessionTable(), session(1)
-    assert run(table, who, -1) is Verdict.INVALID
+    assert run(table, who, -1) is SessionDecision.INVALID
     run(table, who, 1)
-    assert run(table, who, -1) is Verdict.INVALID
+    assert run(table, who, -1) is SessionDecision.INVALID
     assert table.to_stored().sessions[0].last == 1
 
 
@@ -189,11 +189,11 @@ def test_no_sequence_follows_an_idempotency_key() -> None:
     table, key = SessionTable(), session(1)
     run(table, key, 0)
     for sequence in (1, 2):
-        assert run(table, key, sequence) is Verdict.REUSED
-    assert run(table, key, 0) is Verdict.REPEAT
+        assert run(table, key, sequence) is SessionDecision.REUSED
+    assert run(table, key, 0) is SessionDecision.REPEAT
 
 
 def test_a_number_whose_answer_is_gone_is_unknown_even_if_it_is_zero() -> None:
     table = SessionTable()
     run(table, session(1), 1)
-    assert run(table, session(1), 0) is Verdict.UNKNOWN
+    assert run(table, session(1), 0) is SessionDecision.UNKNOWN

@@ -1,4 +1,4 @@
-"""Tests of the error that a client receives for each outcome of a command and each verdict of its session."""
+"""Tests of the error that a client receives for each outcome of a command and each decision of its session."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 from cluster import errors
 from cluster.documents.execution.answers import AnswerRedactor
 from cluster.documents.runtime import Code
-from cluster.foundation.session.table import Answer, Verdict
-from cluster.shard.apply.answers import DENIED_BY, failure_of_outcome, reply_to_verdict
+from cluster.foundation.session.table import Answer, SessionDecision
+from cluster.shard.apply.answers import DENIED_BY, failure_of_outcome, reply_to_decision
 from cluster.shard.model.entries import CommandKind
 from tests.shard.apply.operations import SESSION
 from tests.shard.parts import with_tally
@@ -40,15 +40,15 @@ def test_a_denial_names_the_policy_and_its_failure() -> None:
 
 def test_each_verdict_has_its_own_error() -> None:
     parts = with_tally()
-    for verdict, error, details in [
-        (Verdict.INVALID, errors.InvalidRequest, {}),
-        (Verdict.REUSED, errors.KeyReused, {"expected": "4"}),
-        (Verdict.GAP, errors.SequenceGap, {"expected": "4"}),
-        (Verdict.FORGOTTEN, errors.OutcomeUnknown, {"key": "forgotten"}),
-        (Verdict.FULL, errors.Overloaded, {"bound": "keys_max"}),
-        (Verdict.UNKNOWN, errors.OutcomeUnknown, {"expected": "4"}),
+    for decision, error, details in [
+        (SessionDecision.INVALID, errors.InvalidRequest, {}),
+        (SessionDecision.REUSED, errors.KeyReused, {"expected": "4"}),
+        (SessionDecision.GAP, errors.SequenceGap, {"expected": "4"}),
+        (SessionDecision.FORGOTTEN, errors.OutcomeUnknown, {"key": "forgotten"}),
+        (SessionDecision.FULL, errors.Overloaded, {"bound": "keys_max"}),
+        (SessionDecision.UNKNOWN, errors.OutcomeUnknown, {"expected": "4"}),
     ]:
-        failure = reply_to_verdict(1, CommandKind.SEND, parts.add("a", 1), parts.live("a"), verdict, None, 4).failure
+        failure = reply_to_decision(1, CommandKind.SEND, parts.add("a", 1), parts.live("a"), decision, None, 4).failure
         assert (failure.reason, failure.details) == (error.reason, details)
 
 
@@ -68,5 +68,7 @@ def test_a_retry_shows_text_only_behind_the_gate_and_never_a_hidden_total(who: s
     live.program.answers = AnswerRedactor(tallies=frozenset(["add"]))
     for code, body, is_shown in [(Code.REFUSED, stale, who == "ann@acme"), (Code.OK, b"7", False)]:
         stored = Answer(1, b"", int(code), body, 1, 1)
-        reply = reply_to_verdict(1, CommandKind.SEND, parts.add("a", 1, principal=who), live, Verdict.REPEAT, stored, 2)
+        reply = reply_to_decision(
+            1, CommandKind.SEND, parts.add("a", 1, principal=who), live, SessionDecision.REPEAT, stored, 2
+        )
         assert (reply.payload == body) == is_shown

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.shard.model.deduplication import MEMORY_BYTES, DedupEntry, DedupTable, Verdict
+from cluster.shard.model.deduplication import MEMORY_BYTES, DedupEntry, DedupTable, DeliveryDecision
 
 EPOCH = 1_000
 EARLIER, LAST, NEXT = (1, 1, 0), (1, 2, 0), (1, 2, 1)
@@ -18,8 +18,8 @@ def test_a_late_message_of_an_evicted_sender_is_fenced() -> None:
     table = table_of("a")
     fence = (EPOCH, table.forgets)
     table.forget([("a", LAST)])
-    assert table.judge("a", LAST, fence, EPOCH, 9) is Verdict.FENCED
-    assert table.judge("a", NEXT, (EPOCH, table.forgets), EPOCH, 9) is Verdict.RUN
+    assert table.judge("a", LAST, fence, EPOCH, 9) is DeliveryDecision.FENCED
+    assert table.judge("a", NEXT, (EPOCH, table.forgets), EPOCH, 9) is DeliveryDecision.RUN
 
 
 @pytest.mark.parametrize("epochs_ahead", [-1, 0, 1])
@@ -27,9 +27,17 @@ def test_a_late_message_of_an_evicted_sender_is_fenced() -> None:
 def test_a_known_sender_needs_the_epoch_and_a_new_one_the_whole_token(epochs_ahead: int, forgets: int) -> None:
     table, fence = table_of("ab", forgets=1), (EPOCH + epochs_ahead, forgets)
     known = [table.judge("a", item, fence, EPOCH, 2) for item in (EARLIER, LAST, NEXT)]
-    assert known == [Verdict.PASSED, Verdict.REPEAT, Verdict.FENCED if epochs_ahead else Verdict.RUN]
+    assert known == [
+        DeliveryDecision.PASSED,
+        DeliveryDecision.REPEAT,
+        DeliveryDecision.FENCED if epochs_ahead else DeliveryDecision.RUN,
+    ]
     new = [table.judge("c", LAST, fence, EPOCH, capacity) for capacity in (1, 2, 3)]
-    assert new == ([Verdict.FULL, Verdict.FULL, Verdict.RUN] if fence == (EPOCH, 1) else [Verdict.FENCED] * 3)
+    assert new == (
+        [DeliveryDecision.FULL, DeliveryDecision.FULL, DeliveryDecision.RUN]
+        if fence == (EPOCH, 1)
+        else [DeliveryDecision.FENCED] * 3
+    )
 
 
 def test_only_the_completion_of_its_last_message_evicts_a_sender() -> None:

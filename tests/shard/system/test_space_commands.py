@@ -268,7 +268,7 @@ def test_the_system_document_offers_none_of_the_features_of_deployed_code() -> N
     program, instance = fresh()
     assert (program.code_hash, program.semantics, dict(program.aggregates)) == (SYSTEM_CODE, 0, {})
     assert (program.admits_guests, program.creates_missing, program.has_page) == (False, False, False)
-    assert program.lists_to(OPERATOR) == system.Verdict(False)
+    assert program.lists_to(OPERATOR) == system.GateResult(False)
     assert "deploy" in program.schema()["channels"]
     assert program.upgrade(SYSTEM, b"", program, None)[1].code is Code.DENIED
     assert (instance.knows_claims(OPERATOR, b"", 0), instance.gate_may_differ([]), instance.steps_read()) == (False, False, 0)
