@@ -160,7 +160,7 @@ class ResponseChecker(Checker):
         principal = self.world.principals[viewer]
         if name[0] == "chat" and self.world.scenario.authored is None:
             self._private(name, place, principal, view)
-        if (plan := self.world.scenario.authored) is not None and plan.has_roles:
+        if (plan := self.world.scenario.authored) is not None and plan.has_remote_policies:
             view = None if asked else plan.public_part(view)
         first = self.views.setdefault((name, place, principal, asked), view)
         if first != view:

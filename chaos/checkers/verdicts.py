@@ -23,7 +23,7 @@ from chaos.plans.faults import ClockSlew, LeaderCut, LeaderPause, Pause
 from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
 from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.proposals.roles.task import RoleTask
+from cluster.shard.proposals.remote_policies.task import RemotePolicyTask
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -150,7 +150,7 @@ class Verdicts(Checker):
             if any((each.operation.space, each.operation.principal) == (ORGS, SUBSCRIBER) for each in watches):
                 found.append(f"{node.name} keeps a subscription to an organization")
             for replica in node.core.replicas.values():
-                task = replica.leader_tasks.find(RoleTask)
+                task = replica.leader_tasks.find(RemotePolicyTask)
                 if task is not None and not task.at_rest:
                     found.append(f"{node.name} keeps permits in shard {replica.id}")
                 subscribers = replica.fanout.subscribers

@@ -20,7 +20,7 @@ from cluster.node.core.clients.permits import Permits
 from cluster.node.core.clients.streams import Streams
 from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.proposals.roles.task import RoleTask
+from cluster.shard.proposals.remote_policies.task import RemotePolicyTask
 from cluster.shard.reads.permit_table import PermitTable
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.subscribers import Subscribers
@@ -163,10 +163,10 @@ def permit_outlives_its_subscription(patch: Patch) -> None:
 
 @mutant("a verdict stays valid while its subscription is interrupted", episode("revocations"), checker="verdicts")
 def verdict_outlives_its_subscription(patch: Patch) -> None:
-    def decide(task: RoleTask, permit: Any, verdict: bool | None, *more: Any) -> None:
+    def decide(task: RemotePolicyTask, permit: Any, verdict: bool | None, *more: Any) -> None:
         original(task, permit, permit.verdict if verdict is None else verdict, *more)
 
-    original = patch.set(RoleTask, "_decide", decide)
+    original = patch.set(RemotePolicyTask, "_decide", decide)
 
 
 @mutant("a source renews the leases of permits that it has yet to serve", episode("slow-revocations"), checker="verdicts")

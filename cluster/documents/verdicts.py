@@ -1,8 +1,8 @@
 """Verdicts: the results of other documents' policies (`read.policy_of`) for one principal.
 
-Such a policy is a *role* of the class that uses it. Its *source* is named `space.policy/key`, where an empty space means the
+To the class that uses it, that is a *remote policy*. Its *source* is named `space.policy/key`, where an empty space means the
 document's own. Verdicts are never part of the state. The log has those of each command's sender, and a leader supplies those of
-its viewers (`cluster.shard.proposals.roles`).
+its viewers (`cluster.shard.proposals.remote_policies`).
 
 A source that can say neither yes nor no *abstains*. That is an answer. A verdict is *missing* if there is no answer, as in an
 outage.
@@ -40,7 +40,7 @@ class Caller(NamedTuple):
     """The sender or viewer whose verdicts the running code may use. They are never modified.
 
     is_viewer: whether the run is a read, which is not logged and so has the newest rules in every format.
-    assumed: while a gate or policy runs, the value that it gets for each abstention (`api.roles.either_way`).
+    assumed: the value that a running gate or policy gets for each abstention (`api.remote_policies.either_way`).
     """
 
     who: Principal | None
@@ -59,7 +59,7 @@ class Caller(NamedTuple):
 
 
 NO_CALLER: Final = Caller(None, NO_ENTRIES)
-"""For code that runs for nobody, whose result is shared, or whose sender has no verdicts. Its roles raise."""
+"""For code that runs for nobody, whose result is shared, or whose sender has no verdicts. Its remote policies raise."""
 VIEWER_WITHOUT_VERDICTS: Final = Caller(None, NO_ENTRIES, is_viewer=True)
 
 
@@ -87,7 +87,7 @@ def prefix_of(source: str) -> str:
 
 
 def has_key(source: str) -> bool:
-    """Whether a source names a document. A role whose field holds no key has the source `space.policy/`."""
+    """Whether a source names a document. A remote policy whose field holds no key has the source `space.policy/`."""
     return bool(source.partition("/")[2])
 
 

@@ -67,7 +67,7 @@ class AssumedRoles:
         Returns a set that collects the unknown roles that are read in this state.
         """
         missed: set[str] = set()
-        roles = instance.roles
+        roles = instance.remote_policies
         if roles is None:
             return missed
         named = roles.named(roles.uses.watch)
@@ -83,6 +83,6 @@ class AssumedRoles:
 
 def assume(instance: Instance, who: Principal, verdicts: Verdicts) -> None:
     """Replace a viewer's verdicts."""
-    if (roles := instance.roles) is not None:
+    if (roles := instance.remote_policies) is not None:
         for source in {*roles.verdicts_of(who), *verdicts}:
             roles.set_verdict(who, source, verdicts.get(source))

@@ -278,7 +278,7 @@ def role_names(exported: dict[str, Any]) -> list[str]:
     with reading():
         programs = list(map(Replay(exported).program, exported["bundles"]))
     declarations = [each.declaration for each in programs if isinstance(each, DocumentProgram)]
-    return sorted({role.name for declaration in declarations for role in declaration.roles})
+    return sorted({role.name for declaration in declarations for role in declaration.remote_policies})
 
 
 def views_of(

@@ -10,7 +10,7 @@ from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
-from cluster.shard.proposals.roles.task import RoleTask
+from cluster.shard.proposals.remote_policies.task import RemotePolicyTask
 from tests.costs import scenarios
 from tests.costs.contents import Size
 from tests.costs.scenarios import PAGE, SUBJECT
@@ -86,7 +86,7 @@ TABLE = [
     Row("change of a linked source", result("links"), scenarios.notify_listeners),
     Row("first query of a linked export", CONSTANT, scenarios.query_linked),
     Row("first use of a link", CONSTANT, scenarios.read_link, (LinkGuard,)),
-    Row("first use of another document's policy", CONSTANT, scenarios.read_with_role, (RoleTask,)),
+    Row("first use of another document's policy", CONSTANT, scenarios.read_with_role, (RemotePolicyTask,)),
     Row("first message between documents", CONSTANT, scenarios.send_between_documents, (OutboxRelay,)),
     Row("first connection", CONSTANT, scenarios.connect, (Connections,)),
     Row("first query", result(), scenarios.query_first),

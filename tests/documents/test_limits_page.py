@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from cluster.documents.api.roles import ROLES_MAX
+from cluster.documents.api.remote_policies import REMOTE_POLICIES_MAX
 from cluster.documents.declaration.aggregates import AGGREGATES_MAX, MEASURES_MAX
 from cluster.documents.declaration.class_reader import PARAMETERS_MAX
 from cluster.documents.declaration.links import LINKS_MAX
@@ -33,7 +33,16 @@ def test_the_page_has_the_limits_of_the_code() -> None:
     shown = [int(number.replace(",", "")) for number in re.findall(r"^\|[^|]+\| ([\d,]+) \|", SECTION, re.MULTILINE)]
     assert shown == [
         *(ROW_STEPS_MAX, FIELD_STEPS_MAX, FIELD_STEPS_PER_ROW, EXPORT_STEPS_MAX, EXPORT_BYTES_MAX, COUNTED_BYTES_MAX),
-        *(QUERY_TERMS_MAX, KEYS_STEPS_MAX, LINKS_MAX, ROLES_MAX, AGGREGATES_MAX, MEASURES_MAX, ROUTES_MAX, MEMBERS_MAX),
+        *(
+            QUERY_TERMS_MAX,
+            KEYS_STEPS_MAX,
+            LINKS_MAX,
+            REMOTE_POLICIES_MAX,
+            AGGREGATES_MAX,
+            MEASURES_MAX,
+            ROUTES_MAX,
+            MEMBERS_MAX,
+        ),
         *(PARAMETERS_MAX, ARGUMENTS_BYTES_MAX),
         *(ROW_STEPS, BLOB_BYTES_MAX, KEY_BYTES_MAX, INT_MAX.bit_length() + 1, DEPTH_MAX),
         *(EXPANDED_TYPES_MAX, REPEATED_ITEMS_MAX),

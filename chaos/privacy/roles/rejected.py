@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.privacy.roles.guards import OPEN, Guard, checking
-from cluster.documents.deploy.roles.entry_points import ASKED_POLICY, RESUMED_FLOW
+from cluster.documents.deploy.remote_policies.entry_points import ASKED_POLICY, RESUMED_FLOW
 
 _ANN: Final = 'Principal("ann", "acme")'
 _THEN: Final = """@on.message

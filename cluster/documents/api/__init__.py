@@ -4,6 +4,6 @@ document.py           the author API: Document, and the namespaces on, read and 
 safe_integers.py      rejects integer arguments that a JavaScript handler cannot represent
 newer_values.py       decodes exports and messages from newer code in another space
 policies.py           resolves overridden policies, as Python resolves methods
-roles.py              the policies that a class takes from other documents
+remote_policies.py    the policies that a class takes from other documents
 policy_signatures.py  validates the parameters of policies
 """

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from textwrap import indent
 from typing import Final
 
-from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Unattended
+from cluster.documents.deploy.remote_policies.entry_points import ENTRY_POINTS, Unattended
 from cluster.documents.deploy.warnings.notices import Harmless
 
 _IMPORTED: Final = re.compile(

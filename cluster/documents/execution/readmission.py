@@ -126,8 +126,10 @@ class _Rights:
         self.fields = {name: value for name, value in msgspec.msgpack.decode(state).items() if not name.startswith("-")}
         self.principals = set(_principals_in(list(self.fields.values())))
         self.deciders: set[str] = set()
-        if self.instance.roles is not None:
-            named = self.instance.roles.named(frozenset(role.prefix for role in program.declaration.roles))
+        if self.instance.remote_policies is not None:
+            named = self.instance.remote_policies.named(
+                frozenset(remote.prefix for remote in program.declaration.remote_policies)
+            )
             self.deciders = {source for _, source in named}
 
     def admits(self, who: Principal) -> bool:

@@ -71,8 +71,8 @@ def withdraw_verdict(cache: DocumentCache, name: Name, who: Principal, source: s
 
 
 def _drop_verdict(live: LiveDocument, who: Principal, source: str) -> None:
-    if live.instance is not None and live.instance.roles is not None:
-        live.instance.roles.set_verdict(who, source, None)
+    if live.instance is not None and live.instance.remote_policies is not None:
+        live.instance.remote_policies.set_verdict(who, source, None)
 
 
 def save_after_runs(cache: DocumentCache, through: int) -> None:

@@ -90,8 +90,8 @@ def _encode(watched: WatchedDocument, step: DeltaKey, who: Principal, paused_rea
 
     upgraded = (step.epoch, step.index + 1) == (live.epoch, live.upgraded_index)
     before = watched.before
-    # With roles, the old code may no longer have the verdicts from which the viewer's view was computed.
-    if upgraded and before is not None and before.roles is None and not incomplete and _finish_preparing(before, who):
+    # With remote policies, the old code may no longer have the verdicts from which the viewer's view was computed.
+    if upgraded and before is not None and before.remote_policies is None and not incomplete and _finish_preparing(before, who):
         aborted = before.reads_aborted
         with contextlib.suppress(TooLarge):
             patch = _difference(before.view(who, held[1]), view)  # new code usually yields a similar view

@@ -1,4 +1,4 @@
-"""The subscriber's side of permits, for scoped queries (`node.core.clients.permits`) and roles (`shard.proposals.roles`).
+"""The subscriber's side of permits, for scoped queries (`node.core.clients.permits`) and remote policies.
 
 A permit is a subscription to one principal's result of a policy, at the leader of the policy's document (`subscribers`). The
 leader sends its decision at once and whenever it changes, so a decided permit has no timer and no messages of its own.

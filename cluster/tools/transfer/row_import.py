@@ -294,7 +294,7 @@ class _Class:
             targets = tuple(Parameter(spec.name, spec.type, not spec.has_default) for spec in specs)
         self.targets = {each.name: each for each in targets}
         self.required = {each.name: each.required for each in targets}
-        self.may_need_verdicts = self._constructor is not None and program.has_roles
+        self.may_need_verdicts = self._constructor is not None and program.has_remote_policies
         self.read = read if self._constructor is None else readable
 
     def explain_unknown(self, column: str) -> str:

@@ -11,8 +11,8 @@ from chaos.privacy.roles.cells import sampled_cells
 from chaos.privacy.roles.guards import GUARDS, SPELLINGS
 from chaos.privacy.roles.probes import PROBES
 from chaos.privacy.roles.rejected import REJECTED
-from cluster.documents.api.roles import Role
-from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Attended, Unattended
+from cluster.documents.api.remote_policies import RemotePolicy
+from cluster.documents.deploy.remote_policies.entry_points import ENTRY_POINTS, Attended, Unattended
 from cluster.errors import InvalidBundle
 from cluster.shard.proposals.batcher import Batcher
 from tests.documents.conftest import deployed
@@ -61,7 +61,7 @@ def test_every_probe_is_used():
 
 def test_a_missing_verdict_that_counts_as_a_denial_is_detected(monkeypatch):
     monkeypatch.setattr(
-        Role, "admits", lambda role, document, who: document._moot_caller.verdicts.get(role.source(document), False)
+        RemotePolicy, "admits", lambda role, document, who: document._moot_caller.verdicts.get(role.source(document), False)
     )
     matrix = Matrix(1)
     matrix.run_named("role in field policy/*/read/cut off")
@@ -70,7 +70,7 @@ def test_a_missing_verdict_that_counts_as_a_denial_is_detected(monkeypatch):
 
 @pytest.mark.parametrize("history", ["expelled", "failing", "dissolved"])
 def test_an_abstention_that_counts_as_a_denial_is_detected(monkeypatch, history):
-    monkeypatch.setattr(Role, "admits", lambda role, document, who: verdict_of(role, document, who) is True)
+    monkeypatch.setattr(RemotePolicy, "admits", lambda role, document, who: verdict_of(role, document, who) is True)
     matrix = Matrix(1)
     matrix.run_named(f"role in message/*/write/{history}")
     assert [(failure.case.spelling, failure.checker) for failure in matrix.failures] == [("not is_banned", "revocation")]

@@ -5,8 +5,8 @@ from textwrap import indent
 
 import pytest
 
-from cluster.documents.api.roles import ROLES_MAX
-from cluster.documents.deploy.version_check import check_roles_shared, policies_withdrawn
+from cluster.documents.api.remote_policies import REMOTE_POLICIES_MAX
+from cluster.documents.deploy.version_check import check_remote_policies_shared, policies_withdrawn
 from cluster.documents.runtime import Code, Invocation
 from cluster.documents.verdicts import Caller
 from cluster.errors import InvalidBundle
@@ -79,7 +79,9 @@ def test_a_missing_verdict_fails_the_command(ticket, org, who):
 
 
 def test_a_document_names_the_sources_of_its_roles(ticket):
-    assert ticket.roles.named(ticket.roles.uses.of_request("check", b"{}")) == [("is_staff", "orgs.is_agent/acme")]
+    assert ticket.remote_policies.named(ticket.remote_policies.uses.of_request("check", b"{}")) == [
+        ("is_staff", "orgs.is_agent/acme")
+    ]
 
 
 def test_other_documents_can_ask_only_the_viewer_policies_that_need_no_role(ticket):
@@ -89,7 +91,7 @@ def test_other_documents_can_ask_only_the_viewer_policies_that_need_no_role(tick
 
 def test_a_role_can_be_the_gate():
     program = tickets("gate = read.gate(read.policy_of(Org.is_agent, key='org'))")
-    assert program.role_uses.gate == {"orgs.is_agent"}
+    assert program.remote_policy_uses.gate == {"orgs.is_agent"}
 
 
 @pytest.mark.parametrize(
@@ -109,26 +111,26 @@ def test_an_invalid_role_is_rejected(members, reason):
 
 
 def test_a_class_has_a_limited_number_of_roles():
-    roles = [ROLE.replace("is_staff", f"role{number}") for number in range(ROLES_MAX + 1)]
-    assert len(tickets("".join(roles[1:])).declaration.roles) == ROLES_MAX
-    with pytest.raises(InvalidBundle, match=f"more than {ROLES_MAX} policies of other documents"):
+    roles = [ROLE.replace("is_staff", f"role{number}") for number in range(REMOTE_POLICIES_MAX + 1)]
+    assert len(tickets("".join(roles[1:])).declaration.remote_policies) == REMOTE_POLICIES_MAX
+    with pytest.raises(InvalidBundle, match=f"more than {REMOTE_POLICIES_MAX} policies of other documents"):
         tickets("".join(roles))
 
 
 def test_an_inherited_policy_belongs_to_the_class_through_which_it_is_named():
     source = SOURCE.replace("class Ticket", "class Team(Org, space='teams'):\n    pass\nPOLICY = Org.is_agent\nclass Ticket")
     program = tickets(ROLE + "is_member = read.policy_of(Team.is_agent, key='org')", source)
-    assert [role.prefix for role in program.declaration.roles] == ["orgs.is_agent", "teams.is_agent"]
+    assert [role.prefix for role in program.declaration.remote_policies] == ["orgs.is_agent", "teams.is_agent"]
     with pytest.raises(InvalidBundle, match="a: is_agent could belong to several spaces"):
         tickets("a = read.policy_of(POLICY, key='org')\nb = read.policy_of(Team.is_agent, key='org')", source)
 
 
 def test_a_deployment_rejects_a_role_that_is_not_shared_with_its_space():
     program = tickets(ROLE)
-    check_roles_shared(program, "tickets")
-    check_roles_shared(program, "orgs")
+    check_remote_policies_shared(program, "tickets")
+    check_remote_policies_shared(program, "orgs")
     with pytest.raises(InvalidBundle) as raised:
-        check_roles_shared(program, "notes")
+        check_remote_policies_shared(program, "notes")
     assert raised.value.message.splitlines() == [
         f"document.py:{FIRST_LINE}: policy-of: orgs.is_agent is shared only with tickets, so it admits nobody in notes; "
         'add "notes" to its shared_with'

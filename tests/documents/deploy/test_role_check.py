@@ -12,7 +12,7 @@ import pytest
 
 from cluster.documents.api import document
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.deploy.roles.entry_points import ENTRY_POINTS, Unattended
+from cluster.documents.deploy.remote_policies.entry_points import ENTRY_POINTS, Unattended
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import deployed
 
@@ -117,7 +117,7 @@ def test_the_finding_names_the_place_and_the_calls(header, body, path):
     ],
 )
 def test_code_that_needs_no_missing_verdict_is_accepted(header, body):
-    assert deploy(header, body).declaration.roles
+    assert deploy(header, body).declaration.remote_policies
 
 
 def test_a_scope_cannot_name_a_role():

@@ -99,7 +99,7 @@ class Ticket:
         self.verdicts = {f"orgs.has/{role}": verdict for role, verdict in verdicts.items()}
         assert self.run("", key_a=key_a).code is Code.OK
         for source, verdict in self.verdicts.items():
-            self.instance.roles.set_verdict(ANN, source, verdict)
+            self.instance.remote_policies.set_verdict(ANN, source, verdict)
 
     def run(self, channel, **payload):
         invocation = Invocation(channel, json.dumps(payload).encode(), ANN, 0, bytes(32), 1)

@@ -516,7 +516,7 @@ class Desk(Document):
 @pytest.mark.parametrize("verdict", [True, False, ABSTAINED, None])
 def test_a_result_waits_for_the_verdict_that_guards_it_and_needs_a_yes(verdict):
     program = loaded(DESK, entry="document:Desk")
-    needs = [program.role_needs.of_request(name, b"{}") for name in ("add", "count")]
+    needs = [program.remote_policy_needs.of_request(name, b"{}") for name in ("add", "count")]
     assert needs == [{"team.is_agent"}, set()]
     caller = Caller(BOB, {} if verdict is None else {"team.is_agent/one": verdict})
     outcome = program.new(DocumentId("desk", "one")).run(Invocation("add", b"{}", BOB, 0, bytes(32), 1, caller=caller))

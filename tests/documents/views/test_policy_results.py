@@ -177,7 +177,7 @@ def test_a_lost_verdict_hides_the_rows_and_files_that_it_had_shown(revoked):
     assert ticket.run(Invocation("", b"{}", ANN, 0, bytes(32), 1)).code is Code.OK
     source = "org.is_agent/acme"
     for who in (ANN, BEN):
-        ticket.roles.set_verdict(who, source, True)
+        ticket.remote_policies.set_verdict(who, source, True)
     for who in (ANN, BEN):
         view = json.loads(ticket.view(who))
         files = [view["notes"]["first"]["file"]["hash"], view["cover"]["hash"]]
@@ -185,7 +185,7 @@ def test_a_lost_verdict_hides_the_rows_and_files_that_it_had_shown(revoked):
     assert [ticket.exported("size", who) for who in (ANN, BEN)] == [b"1", None]
 
     watch = ticket.projection(ANN)
-    ticket.roles.set_verdict(ANN, source, revoked)
+    ticket.remote_policies.set_verdict(ANN, source, revoked)
     view = json.loads(ticket.view(ANN))
     assert not view.get("notes")
     assert not view.get("cover")

@@ -119,7 +119,7 @@ def test_an_aggregate_grants_its_feed_by_a_condition(feed, followers):
 
 def test_identify_receives_each_claim_and_may_read_any_role():
     program = load(program=PROGRAM, identify={}, **ROLES)
-    assert program.role_uses.of_request(IDENTIFY_CHANNEL, b"{}")
+    assert program.remote_policy_uses.of_request(IDENTIFY_CHANNEL, b"{}")
     document = created(program)
     assert run(document, IDENTIFY_CHANNEL, encode_claims("ann@acme.com", ["staff"], 0, 1_000)).code is Code.OK
     claims = json.loads(json.loads(document.view(ANN))["seen"])
@@ -212,7 +212,7 @@ def test_only_an_export_that_names_readers_cannot_read_a_link_that_may_be_stale(
 )
 def test_a_read_uses_the_roles_that_it_lists_or_all_if_it_is_a_program(program, reads, uses):
     desks = load(program=program, routes={"get": {"path": "/", "result": "int", "reads": reads}}, **ROLES)
-    assert bool(desks.role_uses.of_request(HTTP_CHANNEL, encode_request(Request("GET", "/")))) is uses
+    assert bool(desks.remote_policy_uses.of_request(HTTP_CHANNEL, encode_request(Request("GET", "/")))) is uses
 
 
 @pytest.mark.parametrize(("format", "code"), [(2, Code.FAILED), (3, Code.OK)])

@@ -37,7 +37,7 @@ def test_a_view_receives_the_verdict_or_fails():
     assert ticket.run(Invocation("", b"{}", ANN, NOW_MS, bytes(32), 1)).code is Code.OK
     assert list(json.loads(ticket.view(ANN))) == ["-errors"]
     for verdict in (True, False):
-        ticket.roles.set_verdict(ANN, "orgs.is_agent/acme", verdict)
+        ticket.remote_policies.set_verdict(ANN, "orgs.is_agent/acme", verdict)
         view = json.loads(ticket.view(ANN))
         assert view["echo"]["state"] == {"is_agent": verdict}
         assert ("org" in view) is verdict
@@ -45,7 +45,7 @@ def test_a_view_receives_the_verdict_or_fails():
 
 def test_a_message_needs_only_the_roles_that_it_reads():
     program = load(messages={"say": {}, "note": {"reads": ["is_agent"]}, "close": {"allow": "is_agent"}}, alarms={"ring": {}})
-    for uses in (program.role_uses, program.role_needs):
+    for uses in (program.remote_policy_uses, program.remote_policy_needs):
         assert [bool(uses.of_request(name, b"{}")) for name in ("say", "note", "close")] == [False, True, True]
 
 

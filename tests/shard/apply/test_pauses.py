@@ -291,7 +291,7 @@ def test_a_withdrawn_verdict_is_dropped_at_once_but_not_during_a_run(monkeypatch
         shard.live(key).instance: SimpleNamespace(set_verdict=lambda *verdict, key=key: dropped.append((key, *verdict)))
         for key in "ab"
     }
-    monkeypatch.setattr(TallyInstance, "roles", property(roles.get))
+    monkeypatch.setattr(TallyInstance, "remote_policies", property(roles.get))
     shard.start(shard.slow("a"))
     for key in "a", "b", "c", "uncached":
         busy_documents.withdraw_verdict(shard.cache, name(key), "ann", "source")

@@ -54,7 +54,7 @@ from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
 from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
-from cluster.shard.proposals.roles.commands import with_verdicts
+from cluster.shard.proposals.remote_policies.commands import with_verdicts
 from cluster.shard.proposals.validations import Inputs, Validations
 from cluster.shard.scheduling.clearances import Clearances, Job, MustWait, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
@@ -1005,8 +1005,8 @@ def with_roles(monkeypatch: pytest.MonkeyPatch) -> Parts:
     """Parts in which every principal has `VERDICTS`."""
     parts = ready()
     roles = SimpleNamespace(uses=LinkUses(), sources=lambda prefixes: list(VERDICTS), verdicts_of=lambda who: VERDICTS)
-    monkeypatch.setattr(TallyInstance, "roles", roles)
-    parts.checks.roles = SimpleNamespace(
+    monkeypatch.setattr(TallyInstance, "remote_policies", roles)
+    parts.checks.remote_policies = SimpleNamespace(
         check=lambda *_: VERDICTS, check_order=lambda operation: None, undecided=lambda operation: Undecided()
     )
     return parts
@@ -1030,9 +1030,9 @@ def test_a_stream_continues_behind_an_undecided_operation_only_with_a_task_and_a
     with_roles: Parts, has_task: bool, is_spent: bool, undecided: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(slice_budget.SliceBudget, "is_spent", is_spent)
-    with_roles.checks.roles.check = raising(Undecided())
+    with_roles.checks.remote_policies.check = raising(Undecided())
     if not has_task:
-        with_roles.checks.roles = None
+        with_roles.checks.remote_policies = None
     operation = with_roles.operation(Kind.SEND, "a", "add")
     made = make_batch(with_roles, operation, operation)
     assert (len(made.undecided), len(made.left)) == (undecided, 2 - undecided)
@@ -1044,7 +1044,7 @@ def test_a_stream_continues_behind_an_undecided_operation_only_with_a_task_and_a
 )
 def test_only_a_racing_creation_passes_its_senders_undecided_operations(with_roles: Parts, kind, key, waits) -> None:
     make_batch(with_roles, with_roles.operation(Kind.CREATE, "b"))
-    with_roles.checks.roles.check_order = raising(Undecided())
+    with_roles.checks.remote_policies.check_order = raising(Undecided())
     made = make_batch(with_roles, with_roles.operation(kind, key, "add" if kind == Kind.SEND else ""))
     assert (len(made.undecided), len(made.entries)) == (waits, not waits)
 
@@ -1054,6 +1054,6 @@ def test_a_message_waits_for_the_creation_that_decides_the_keys_of_its_roles(key
     parts = ready()
     parts.apply(parts.create("deleted"), parts.command(CommandKind.DELETE, "deleted", "-delete", principal="root@acme"))
     make_batch(parts, parts.operation(Kind.CREATE, key))
-    monkeypatch.setattr(TallyProgram, "has_roles", True)
+    monkeypatch.setattr(TallyProgram, "has_remote_policies", True)
     made = make_batch(parts, parts.operation(Kind.SEND, key, "add"))
     assert (len(made.undecided), len(made.entries)) == (waits, not waits)

@@ -318,7 +318,7 @@ def test_a_batch_follows_an_uncommitted_one_at_the_time_that_raft_allows():
 
 @pytest.mark.parametrize(
     ("error", "function"),
-    [(DocumentCold("cold"), "await_reloads"), (Unconfirmed(), "await_links"), (Undecided(), "await_roles")],
+    [(DocumentCold("cold"), "await_reloads"), (Unconfirmed(), "await_links"), (Undecided(), "await_verdicts")],
 )
 def test_an_operation_that_is_set_aside_waits_for_what_it_lacks(error, function, monkeypatch):
     replica = Replica()

@@ -285,7 +285,7 @@ def test_the_texts_of_refusals_never_change(channel: str, fields: dict[str, obje
 
 def test_the_system_document_has_no_roles() -> None:
     program, _ = fresh()
-    assert not program.has_roles
+    assert not program.has_remote_policies
 
 
 @pytest.mark.parametrize(("bundle_format", "is_old"), [(1, True), (2, False)])

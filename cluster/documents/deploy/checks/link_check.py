@@ -1,7 +1,7 @@
-"""Checks links and roles against the exports and policies of other spaces, using the code of both.
+"""Checks links and remote policies against the exports and policies of other spaces, using the code of both.
 
 Spaces are deployed independently. If an export is removed or changes its type, links to it silently become empty. So does
-a role whose policy is missing or not shared. A deployment that causes this needs consent.
+a remote policy whose policy is missing or not shared. A deployment that causes this needs consent.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cluster.documents.api.document import spaces_sharing
-from cluster.documents.api.roles import Role
+from cluster.documents.api.remote_policies import RemotePolicy
 from cluster.documents.declaration.compatibility import texts_of_link, unreadable
 from cluster.documents.declaration.links import Linked
 from cluster.documents.deploy.checks.findings import Finding
@@ -21,7 +21,7 @@ from cluster.documents.runtime import Program
 
 @dataclass(frozen=True, slots=True)
 class BrokenLink:
-    """A link or role that never receives a value, because the export or policy that it names is missing or does not fit.
+    """A link or remote policy that never receives a value, because its source is missing or does not fit.
 
     space, link: the linking space and the name of the link.
     export: the link's target, as `space.name`.
@@ -34,26 +34,26 @@ class BrokenLink:
 
 
 def may_link(bundle: bytes) -> bool:
-    """Whether a bundle may have links or roles. This cheap test avoids compiling most bundles."""
+    """Whether a bundle may have links or remote policies. This cheap test avoids compiling most bundles."""
     return any(word in bundle for word in (b"link", b"policy_of", b"roles"))
 
 
 def sources_of(space: str, program: Program) -> set[str]:
-    """Return the spaces that this program's documents link to or take roles from."""
-    return {each.prefix.partition(".")[0] or space for each in _links_and_roles(program)}
+    """Return the spaces that this program's documents link to or take remote policies from."""
+    return {each.prefix.partition(".")[0] or space for each in _links_and_policies(program)}
 
 
-def _links_and_roles(program: Program) -> tuple[Linked | Role, ...]:
+def _links_and_policies(program: Program) -> tuple[Linked | RemotePolicy, ...]:
     if not isinstance(program, DocumentProgram):
         return ()
-    return (*program.declaration.links, *program.declaration.roles)
+    return (*program.declaration.links, *program.declaration.remote_policies)
 
 
 def broken_links(space: str, programs: Mapping[str, Program]) -> list[BrokenLink]:
     """Return the broken links from and to a space. `programs` has the code of each space."""
     found = []
     for name, program in programs.items():
-        for link in _links_and_roles(program):
+        for link in _links_and_policies(program):
             source, _, export = link.prefix.partition(".")
             source = source or name
             if space not in (name, source):
@@ -99,11 +99,11 @@ def links_newly_broken(space: str, before: Program | None, after: Program, other
     return list(dict.fromkeys(map(str, findings)))
 
 
-def _misfit(linking: str, space: str, name: str, source: Program | None, link: Linked | Role) -> str:
-    """Explain why a link or role of the space `linking` would get no value. Returns "" if it is compatible."""
+def _misfit(linking: str, space: str, name: str, source: Program | None, link: Linked | RemotePolicy) -> str:
+    """Explain why a link or remote policy of the space `linking` would get no value. Returns "" if it is compatible."""
     if not isinstance(source, DocumentProgram):
         return f"space {space} is not deployed yet"
-    if isinstance(link, Role):
+    if isinstance(link, RemotePolicy):
         return _unshared(linking, space, name, source)
     export = next((export for export in source.declaration.exports if export.name == name), None)
     if export is None:

@@ -8,7 +8,7 @@ from typing import Final
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.declaration.compatibility import names_in
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.declaration.link_uses import policy_links, role_readers
+from cluster.documents.declaration.link_uses import policy_links, remote_policy_readers
 from cluster.documents.deploy.checks.input_check import input_types
 from cluster.documents.deploy.narrowing.in_source import places_in_source
 from cluster.documents.deploy.narrowing.kinds import Change, Place
@@ -56,9 +56,9 @@ def _guarded_results(declaration: Declaration) -> Iterator[tuple[str, Change]]:
 
 
 def _other_documents(declaration: Declaration) -> Iterator[tuple[str, Change]]:
-    yield from ((role.name, Change.ROLE) for role in declaration.roles)
+    yield from ((remote.name, Change.ROLE) for remote in declaration.remote_policies)
     functions = [each.function for each in _handlers(declaration)] + [view.function for view in declaration.views]
-    yield from ((function.__name__, Change.ROLE_IN_HANDLER) for function in role_readers(declaration, functions))
+    yield from ((function.__name__, Change.ROLE_IN_HANDLER) for function in remote_policy_readers(declaration, functions))
 
     deciding = policy_links(declaration)
     yield from ((link.name, Change.DECIDING_LINK) for link in declaration.links if link.prefix in deciding)

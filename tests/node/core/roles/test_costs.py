@@ -27,7 +27,7 @@ class Ticket(""",
 
 
 def holders(desk):
-    return {str(question.who) for question in desk.replica.access_checks.roles._permits}
+    return {str(question.who) for question in desk.replica.access_checks.remote_policies._permits}
 
 
 def test_a_full_shard_evicts_denied_permits_then_unused_ones_and_never_watched_ones(monkeypatch):

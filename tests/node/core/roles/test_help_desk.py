@@ -11,7 +11,7 @@ from cluster.errors import InvalidBundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import Principal
 from cluster.replay.verify import replay
-from cluster.shard.proposals.roles.task import IDLE_MS
+from cluster.shard.proposals.remote_policies.task import IDLE_MS
 from cluster.shard.reads import paused_reads
 from tests.node.core.roles.help_desk import AGENT, CUSTOMER, ORGS, SOURCE, STRANGER, TICKETS, HelpDesk, code_of, reason_of
 
@@ -68,7 +68,7 @@ def test_a_watch_obtains_verdicts_when_an_upgrade_adds_the_first_role():
     desk = HelpDesk(re.sub(r"(\w+) = read.policy_of.*", local, SOURCE).replace("visible(is_agent,", "private("), nodes=1)
     desk.employ(CUSTOMER)
     watch = desk.watch(CUSTOMER)
-    assert desk.replica.access_checks.roles is None
+    assert desk.replica.access_checks.remote_policies is None
     desk.client.deploy(TICKETS, code_of("Ticket", SOURCE))
     desk.world.run(500)
     assert ["notes" in view for view in desk.deltas(watch)] == [False, True]
@@ -109,7 +109,7 @@ def test_the_policy_of_an_export_gets_no_verdict_that_the_reader_has_as_a_sender
     desk = HelpDesk(SOURCE + members, nodes=1)
     instance = desk.replica.cache.get(TICKETS, desk.ticket).instance
     reader = Principal("document:bots/triage", "moot")
-    instance.roles.set_verdict(reader, f"orgs.is_agent/{desk.org}", True)
+    instance.remote_policies.set_verdict(reader, f"orgs.is_agent/{desk.org}", True)
     assert instance.admits(reader)
     assert instance.exported("summary", reader) is None
 
@@ -169,7 +169,7 @@ def test_unused_permits_are_closed():
     desk = HelpDesk(nodes=1)
     desk.read(AGENT)
     desk.world.run(2 * IDLE_MS + 1_000)
-    assert desk.replica.access_checks.roles.at_rest
+    assert desk.replica.access_checks.remote_policies.at_rest
 
 
 @pytest.mark.parametrize(("kind", "function"), [(Kind.READ, "_show"), (Kind.WATCH, "_project")])
@@ -222,4 +222,8 @@ class Ticket(Document, space="tickets"):
     in_team = read.policy_of(Team.is_agent, key="org")
 """
     program = BundleLoader().load(code_of("Ticket", SOURCE.replace('class Ticket(Document, space="tickets"):\n', heirs)))
-    assert [role.prefix for role in program.declaration.roles] == ["teams.is_agent", "orgs.is_member", "orgs.is_agent"]
+    assert [role.prefix for role in program.declaration.remote_policies] == [
+        "teams.is_agent",
+        "orgs.is_member",
+        "orgs.is_agent",
+    ]

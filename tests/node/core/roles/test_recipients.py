@@ -5,7 +5,7 @@ import pytest
 from cluster.documents.runtime import ADOPT_CHANNEL
 from cluster.foundation.session.operations import Kind
 from cluster.replay.verify import replay
-from cluster.shard.proposals.roles.task import IDLE_MS
+from cluster.shard.proposals.remote_policies.task import IDLE_MS
 from tests.node.core.alarm_cluster import Worker
 from tests.node.core.roles.help_desk import AGENT, CUSTOMER, SOURCE, STRANGER, TICKETS, HelpDesk, reason_of
 

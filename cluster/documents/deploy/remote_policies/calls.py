@@ -1,4 +1,4 @@
-"""Rejects the calls of a role from code that never has a verdict (see entry_points.py).
+"""Rejects the calls of a remote policy from code that never has a verdict (see entry_points.py).
 
 Unlike `reachability.py`, it follows only evident calls, so that it accepts a handler that merely names a policy or another
 handler, as in `ctx.emit(event, to=self.is_agent)`. A call that it misses raises an exception at run time.
@@ -13,13 +13,13 @@ from types import FunctionType
 from typing import Final
 
 from cluster.documents.api.document import marks_of
-from cluster.documents.api.roles import role_of
+from cluster.documents.api.remote_policies import remote_policy_of
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.reachability import Reachability
-from cluster.documents.declaration.roles import policies_asked
+from cluster.documents.declaration.remote_policies import policies_asked
 from cluster.documents.deploy.checks.findings import Finding
 from cluster.documents.deploy.checks.typescript_terms import spelt
-from cluster.documents.deploy.roles.entry_points import ASKED_POLICY, ENTRY_POINTS, RESUMED_FLOW, Unattended
+from cluster.documents.deploy.remote_policies.entry_points import ASKED_POLICY, ENTRY_POINTS, RESUMED_FLOW, Unattended
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.sandbox.rewrite.flow_syntax import PAUSES
 from cluster.documents.source import parameters_of, walk
@@ -30,10 +30,10 @@ _Call = tuple[object, int | str]
 _UNATTENDED_AWAITS: Final = (*PAUSES, "send")
 
 
-def roles_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
-    """Yield a finding for each entry point that has no verdicts and calls a role."""
+def calls_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
+    """Yield a finding for each entry point that has no verdicts and calls a remote policy."""
     declaration = program.declaration
-    if not declaration.roles and "policy_of" not in program.text:
+    if not declaration.remote_policies and "policy_of" not in program.text:
         return
 
     calls = _DeclaredCalls(program) if declaration.engine else _CallGraph(program)
@@ -44,14 +44,14 @@ def roles_without_verdicts(program: DocumentProgram) -> Iterator[Finding]:
         if name == ASKED_POLICY:
             roots += _asked_policies(declaration)
         for cls, function in dict.fromkeys(roots):
-            if path := calls.path_to_role(cls, function, is_unattended=name != RESUMED_FLOW):
+            if path := calls.path_to_remote_policy(cls, function, is_unattended=name != RESUMED_FLOW):
                 names = " -> ".join(each.__name__ for each in path)
                 reason = f"{name} never has the result of `read.policy_of`, but needs it here: {names}"
                 yield spelt(Finding(*calls.place_of(cls, path[0]), "role", reason, entry.instead), program.text)
 
 
 def _asked_policies(declaration: Declaration) -> Iterator[tuple[type, object]]:
-    """Yield the policies that a class's roles and scopes name, and the gates that apply with them, each with its class."""
+    """Yield a class's remote policies, those of its scopes, and the gates that apply with them, each with its class."""
     for space, policy in policies_asked(declaration):
         classes = [declaration.cls]
         if space:
@@ -63,16 +63,16 @@ def _asked_policies(declaration: Declaration) -> Iterator[tuple[type, object]]:
 
 
 class _DeclaredCalls:
-    """The roles that a manifest lists for each function, or that its conditions call."""
+    """The remote policies that a manifest lists for each function, or that its conditions call."""
 
     def __init__(self, program: DocumentProgram) -> None:
         self._program = program
         self._reach = Reachability(program.declaration)
 
-    def path_to_role(self, cls: type, root: object, *, is_unattended: bool) -> list[FunctionType]:
+    def path_to_remote_policy(self, cls: type, root: object, *, is_unattended: bool) -> list[FunctionType]:
         """See `_CallGraph`."""
         for reached in self._reach.of([root]):
-            if isinstance(root, FunctionType) and isinstance(reached, FunctionType) and role_of(reached) is not None:
+            if isinstance(root, FunctionType) and isinstance(reached, FunctionType) and remote_policy_of(reached) is not None:
                 return list(dict.fromkeys([root, reached]))
         return []
 
@@ -93,8 +93,8 @@ class _CallGraph:
             if isinstance(node, _Definition)
         }
 
-    def path_to_role(self, cls: type, root: object, *, is_unattended: bool) -> list[FunctionType]:
-        """Return the shortest chain of calls from a method of `cls` to a role, or an empty list.
+    def path_to_remote_policy(self, cls: type, root: object, *, is_unattended: bool) -> list[FunctionType]:
+        """Return the shortest chain of calls from a method of `cls` to a remote policy, or an empty list.
 
         is_unattended: whether the method already lacks verdicts at its start.
         """
@@ -106,14 +106,14 @@ class _CallGraph:
                 continue
             seen.add(call)
             path = [*callers, function]
-            if role_of(function) is not None:
+            if remote_policy_of(function) is not None:
                 return path
             called = self._calls_of(cls, inspect.unwrap(function), parameter, is_unattended or bool(callers))
             queue += [(path, each) for each in called]
         return []
 
     def place_of(self, cls: type, function: FunctionType) -> tuple[str, int]:
-        """Return the file and line of a function. A role has no source, so it is located by its name in a class."""
+        """Return the file and line of a function. A remote policy has no source, so it is located by its name in a class."""
         code = inspect.unwrap(function).__code__
         if code.co_filename in self._program.files:
             return self._program.files[code.co_filename], code.co_firstlineno

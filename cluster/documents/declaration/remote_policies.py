@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 from cluster.documents.api.document import spaces_sharing
 from cluster.documents.api.policies import Mistake
-from cluster.documents.api.roles import ROLES_MAX, Role, role_of
+from cluster.documents.api.remote_policies import REMOTE_POLICIES_MAX, RemotePolicy, remote_policy_of
 from cluster.documents.declaration.class_source import ClassSource
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.link_uses import policy_links
@@ -15,54 +15,57 @@ from cluster.documents.state.values.scalars import StrType
 
 
 class _Unusable(Exception):
-    """Raised with the reason why a role cannot be used, and a fix."""
+    """Raised with the reason why a remote policy cannot be used, and a fix."""
 
 
-def read_roles(
+def read_remote_policies(
     declaration: Declaration, source_of: Callable[[type], ClassSource], refuse: Callable[[object, str, str, str], None]
-) -> tuple[Role, ...]:
-    """Return the roles of a class whose fields have been read. `refuse` is called for each error."""
-    found: dict[Role, None] = {}
+) -> tuple[RemotePolicy, ...]:
+    """Return the remote policies of a class whose fields have been read. `refuse` is called for each error."""
+    found: dict[RemotePolicy, None] = {}
     for owner in reversed(declaration.cls.__mro__):
         for name, member in vars(owner).items():
-            role = role_of(member)
-            if role is None or role in found:
+            remote = remote_policy_of(member)
+            if remote is None or remote in found:
                 continue
             try:
-                role.prefix = _prefix_of(role, source_of(owner).allows.get(name, ""), declaration, (owner, name))
-                role.name = name
-                found[role] = None
+                remote.prefix = _prefix_of(remote, source_of(owner).allows.get(name, ""), declaration, (owner, name))
+                remote.name = name
+                found[remote] = None
             except _Unusable as error:
                 reason, instead = error.args
                 refuse((owner, name), "policy-of", f"{name}: {reason}", instead)
 
-    if len(found) > ROLES_MAX:
+    if len(found) > REMOTE_POLICIES_MAX:
         refuse(
-            declaration.cls, "policy-of", f"the class uses more than {ROLES_MAX} policies of other documents", "combine some"
+            declaration.cls,
+            "policy-of",
+            f"the class uses more than {REMOTE_POLICIES_MAX} policies of other documents",
+            "combine some",
         )
     return tuple(found)
 
 
-def _prefix_of(role: Role, written: str, declaration: Declaration, where: tuple[type, str]) -> str:
+def _prefix_of(remote: RemotePolicy, written: str, declaration: Declaration, where: tuple[type, str]) -> str:
     """Return `space.policy`. `written` is the source text that names the policy. Raises _Unusable."""
     cls = declaration.cls
-    name = written or role.policy.__name__
-    if role_of(role.policy) is not None:
+    name = written or remote.policy.__name__
+    if remote_policy_of(remote.policy) is not None:
         raise _Unusable(f"{name} is itself another document's policy", "name the policy of that document")
     try:
-        scope, doubt = resolve_scope(role.policy, written, cls, cls)
+        scope, doubt = resolve_scope(remote.policy, written, cls, cls)
     except ValueError:
         reason = f"{name} is not a document's @read.policy that takes (self, who: Principal)"
         raise _Unusable(reason, "name such a policy, as in Organization.is_agent") from None
 
     prefix = f"{scope.space}.{scope.policy}"
-    if scope is CLOSED or role.prefix not in ("", prefix):
+    if scope is CLOSED or remote.prefix not in ("", prefix):
         raise _Unusable(f"{name} could belong to several spaces", "name it through a class that declares its space")
-    if scope.space and not spaces_sharing(role.policy):
+    if scope.space and not spaces_sharing(remote.policy):
         raise _Unusable(f"{name} is not shared", f'declare it with @read.policy(shared_with="{cls._moot_space}")')
-    spec = declaration.fields.get(role.key)
+    spec = declaration.fields.get(remote.key)
     if spec is None or not isinstance(spec.type.without_none, StrType):
-        raise _Unusable(f"key={role.key!r} is not a field that holds a string", "name such a field")
+        raise _Unusable(f"key={remote.key!r} is not a field that holds a string", "name such a field")
     if doubt is not None:
         reason, instead = doubt
         declaration.mistakes.append(Mistake(where, "wrong-space", reason.removeprefix("allow="), instead))
@@ -70,9 +73,9 @@ def _prefix_of(role: Role, written: str, declaration: Declaration, where: tuple[
 
 
 def policies_asked(declaration: Declaration) -> Iterator[tuple[str, str]]:
-    """Yield the space and the name of each policy that a role or a scope asks. An empty space means the class's own."""
-    for role in declaration.roles:
-        space, _, policy = role.prefix.partition(".")
+    """Yield the space and the name of each remote policy, and of each scope's policy. An empty space means the class's own."""
+    for remote in declaration.remote_policies:
+        space, _, policy = remote.prefix.partition(".")
         yield space, policy
     for aggregate in declaration.aggregates.values():
         yield from (index.scope[:2] for index in aggregate.indexes.values() if index.scope)

@@ -1,4 +1,4 @@
-"""`DocumentRoles`: a leader's access to the roles of one document (`cluster.documents.verdicts`)."""
+"""`DocumentRemotePolicies`: a leader's access to the remote policies of one document (`cluster.documents.verdicts`)."""
 
 from __future__ import annotations
 
@@ -13,35 +13,35 @@ if TYPE_CHECKING:
     from cluster.documents.execution.program import DocumentProgram
 
 
-class DocumentRoles:
-    """The sources of one document's roles, and its viewers' verdicts. Implements `runtime.Roles`."""
+class DocumentRemotePolicies:
+    """The sources of one document's remote policies, and its viewers' verdicts. Implements `runtime.RemotePolicies`."""
 
-    __slots__ = ("_evaluator", "_roles", "needs", "uses", "watched")
+    __slots__ = ("_evaluator", "_remote_policies", "needs", "uses", "watched")
 
     def __init__(self, program: DocumentProgram, evaluator: Evaluator) -> None:
-        self._roles = program.declaration.roles
+        self._remote_policies = program.declaration.remote_policies
         self._evaluator = evaluator
-        self.uses: LinkUses = program.role_uses
-        self.needs: LinkUses = program.role_needs
+        self.uses: LinkUses = program.remote_policy_uses
+        self.needs: LinkUses = program.remote_policy_needs
         self.watched: list[str] | None = None
 
     def sources(self, prefixes: frozenset[str]) -> list[str]:
-        """See runtime.Roles."""
-        named = (role.source(self._evaluator.document) for role in self._roles if role.prefix in prefixes)
+        """See runtime.RemotePolicies."""
+        named = (remote.source(self._evaluator.document) for remote in self._remote_policies if remote.prefix in prefixes)
         return sorted(set(named) - {""})
 
     def named(self, prefixes: frozenset[str]) -> list[tuple[str, str]]:
-        """Like `sources`, with the name of each role before its source. Used by offline tools."""
+        """Like `sources`, with the name of each remote policy before its source. Used by offline tools."""
         document = self._evaluator.document
-        sources = [(role.name, role.source(document)) for role in self._roles if role.prefix in prefixes]
+        sources = [(remote.name, remote.source(document)) for remote in self._remote_policies if remote.prefix in prefixes]
         return [(name, source) for name, source in sources if source]
 
     def verdicts_of(self, who: Principal) -> Verdicts:
-        """See runtime.Roles."""
+        """See runtime.RemotePolicies."""
         return self._evaluator.caller_for(who).verdicts
 
     def set_verdict(self, who: Principal, source: str, verdict: Verdict | None) -> None:
-        """See runtime.Roles."""
+        """See runtime.RemotePolicies."""
         verdicts = dict(self.verdicts_of(who))
         if verdicts.pop(source, None) == verdict:
             return

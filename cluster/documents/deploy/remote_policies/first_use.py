@@ -15,7 +15,7 @@ from cluster.documents.declaration.compatibility import names_in
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.declaration.link_uses import links_empty_at_gate
 from cluster.documents.deploy.ineffective.inference import Definitions
-from cluster.documents.deploy.roles.negated_links import deciding_tests, false_if_empty
+from cluster.documents.deploy.remote_policies.negated_links import deciding_tests, false_if_empty
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.source import parameters_of, walk
 

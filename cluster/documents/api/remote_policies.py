@@ -1,4 +1,4 @@
-"""Roles: the policies that a class takes from other documents with `read.policy_of` (see `cluster.documents.verdicts`).
+"""Remote policies, which a class takes from other documents with `read.policy_of` (see `cluster.documents.verdicts`).
 
 Invariant: code gets no further with an abstention or a missing verdict than with either value. A gate or policy must admit
 under both values of an abstention. Any other use ends the run, even if the code catches the error.
@@ -19,13 +19,13 @@ from cluster.ids import Principal, check_key
 if TYPE_CHECKING:
     from cluster.documents.api.document import Document
 
-ROLES_MAX: Final = 8
-"""The maximum number of roles per class, and of a principal's verdicts in a command."""
-_ROLE: Final = "_moot_role"
+REMOTE_POLICIES_MAX: Final = 8
+"""The maximum number of remote policies per class, and of a principal's verdicts in a command."""
+_REMOTE_POLICY: Final = "_moot_remote_policy"
 _STEPS: Final = 4
 
 
-class Role:
+class RemotePolicy:
     """Another document's policy.
 
     key: the field that holds that document's key.
@@ -63,7 +63,9 @@ class Role:
         if has_old_rules and not source:
             return False
 
-        verdict = caller.verdict_of(who, source or f"{self.prefix}/")  # a probe must see the use of a role without a key too
+        verdict = caller.verdict_of(
+            who, source or f"{self.prefix}/"
+        )  # a probe must see the use of a remote policy without a key too
         if not source or verdict == ABSTAINED:
             if caller.assumed is None:
                 _end_run(Abstention(f"{self.policy.__name__} is another document's policy, and it abstains for {who}"))
@@ -115,21 +117,21 @@ def _assume_next(assumed: dict[Hashable, bool]) -> bool:
     return False
 
 
-def policy_for(role: Role) -> Callable[[Document, Principal], bool]:
-    """Return the function that stands for a role in its class."""
+def policy_for(remote: RemotePolicy) -> Callable[[Document, Principal], bool]:
+    """Return the function that stands for a remote policy in its class."""
 
     def policy(self: Document, who: Principal) -> bool:
-        return role.admits(self, who)
+        return remote.admits(self, who)
 
-    policy.__name__ = role.policy.__name__
+    policy.__name__ = remote.policy.__name__
     del policy.__annotations__["self"]  # those of a gate are resolved, and `Document` cannot be imported here
-    setattr(policy, _ROLE, role)
+    setattr(policy, _REMOTE_POLICY, remote)
     return policy
 
 
-def role_of(member: object) -> Role | None:
-    """Return the role that a member of a class stands for, if any."""
+def remote_policy_of(member: object) -> RemotePolicy | None:
+    """Return the remote policy that a member of a class stands for, if any."""
     if not callable(member):
         return None
-    role = getattr(member, _ROLE, None)
-    return role if isinstance(role, Role) else None
+    remote = getattr(member, _REMOTE_POLICY, None)
+    return remote if isinstance(remote, RemotePolicy) else None

@@ -15,8 +15,8 @@ from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.link_freshness import GRACE_MS, Undecided
-from cluster.shard.proposals.roles import task
-from cluster.shard.proposals.roles.task import IDLE_MS, RoleTask, await_roles
+from cluster.shard.proposals.remote_policies import task
+from cluster.shard.proposals.remote_policies.task import IDLE_MS, RemotePolicyTask, await_verdicts
 from cluster.shard.reads import permit_table
 from cluster.shard.reads.subscribers import SubscribeOrder, interruption, lease_notice
 from cluster.shard.reads.waiting_watches import WaitingWatches
@@ -27,8 +27,8 @@ AGENT, MEMBER = "orgs.is_agent/o", "orgs.is_member/o"
 A = ("shop", "a")
 
 
-class Roles:
-    """The roles of one document, whose field `org` holds the key of their source. See `runtime.Roles`."""
+class RemotePolicies:
+    """The remote policies of one document, whose field `org` holds the key of their source. See `runtime.RemotePolicies`."""
 
     def __init__(self, sources):
         prefixes = frozenset(source.partition("/")[0] for source in sources)
@@ -68,7 +68,7 @@ class Viewers:
 
 
 class Leader:
-    """A leader with the document `a`, whose gate admits BOB even without a role. It steps its task only on request.
+    """A leader with the document `a`, whose gate admits BOB even without a remote policy. It steps its task only on request.
 
     subscriptions: the ID of each open subscription, by principal and source.
     """
@@ -76,10 +76,10 @@ class Leader:
     def __init__(self, *sources):
         self.documents = Documents()
         self.documents.busy = {}
-        self.roles = Roles(sources or [AGENT])
+        self.remote_policies = RemotePolicies(sources or [AGENT])
         self.live = self.documents.add("a")
         self.live.instance = SimpleNamespace(
-            roles=self.roles,
+            remote_policies=self.remote_policies,
             admits=lambda who: str(who) == BOB,
             adopted_guest=lambda payload: Principal.parse(GUEST),
         )
@@ -89,7 +89,9 @@ class Leader:
         self.subscriptions = {}
         self.now_ms = 0.0
         documents = self.documents
-        self.task = RoleTask(documents, documents.damage, documents.checks, self.viewers, WaitingWatches(), self.retried.extend)
+        self.task = RemotePolicyTask(
+            documents, documents.damage, documents.checks, self.viewers, WaitingWatches(), self.retried.extend
+        )
 
     def check(self, who=ANN, kind=Kind.SEND, channel="say"):
         return outcome_of(self.task.check, self.live.instance, make(who, kind, channel))
@@ -145,10 +147,10 @@ def test_an_operation_waits_until_all_of_its_verdicts_have_arrived():
     leader = Leader(AGENT, MEMBER)
     assert leader.check() == "waits"
     leader.decide(False)
-    assert (leader.check(), leader.roles.given) == ("waits", {})
+    assert (leader.check(), leader.remote_policies.given) == ("waits", {})
     leader.decide(True, source=MEMBER)
     assert leader.check() == {AGENT: False, MEMBER: True}
-    assert leader.roles.given == {(ANN, AGENT): False, (ANN, MEMBER): True}
+    assert leader.remote_policies.given == {(ANN, AGENT): False, (ANN, MEMBER): True}
 
 
 @pytest.mark.parametrize("is_queued", [False, True])
@@ -192,11 +194,11 @@ def test_only_an_adoption_carries_the_verdicts_of_a_guest(kind, channel, adopts)
 def test_watches_restart_only_when_their_sources_have_changed():
     leader = Leader()
     leader.obtain(True)
-    assert leader.roles.watched is None
+    assert leader.remote_policies.watched is None
     leader.check(kind=Kind.WATCH)
     leader.viewers.watching = {ANN}
     for org, watching in ("o", {ANN}), ("other", set()):
-        leader.roles.org = org
+        leader.remote_policies.org = org
         leader.task.on_change(leader.live, leader.turn)
         assert leader.viewers.watching == watching
 
@@ -210,13 +212,13 @@ def test_a_document_loses_a_verdict_and_its_watches_once_the_verdict_is_not_main
         leader.decide(False)
     else:
         leader.task.end(NotLeader("deposed"), "n2", leader.turn)
-    assert (leader.roles.given, leader.viewers.watching) == ({}, {BOB})
+    assert (leader.remote_policies.given, leader.viewers.watching) == ({}, {BOB})
 
 
 def test_an_ask_is_reconsidered_when_the_verdict_of_its_recipient_arrives():
     leader = Leader()
     reconsidered = []
-    arguments = (leader.roles, A, Principal.parse(ANN), lambda *pair: reconsidered.append(pair))
+    arguments = (leader.remote_policies, A, Principal.parse(ANN), lambda *pair: reconsidered.append(pair))
     assert not leader.task.prepare_gate(*arguments)
     leader.decide(True)
     assert (reconsidered, leader.task.prepare_gate(*arguments)) == ([(A, ANN)], True)
@@ -233,7 +235,7 @@ def test_an_interrupted_verdict_lasts_until_its_lease_lapses_and_returns_only_wi
         return leader.check()
 
     assert check_after(interruption(watch)) == {AGENT: True}
-    assert (check_after(lease_notice(watch, has_lapsed=True)), leader.roles.given) == ("waits", {})
+    assert (check_after(lease_notice(watch, has_lapsed=True)), leader.remote_policies.given) == ("waits", {})
     leader.decide(True)
     assert leader.check() == "waits"
     assert check_after(lease_notice(watch, has_lapsed=False)) == {AGENT: True}
@@ -244,7 +246,7 @@ def test_an_idle_permit_is_closed_when_its_source_evicts_it():
     leader.obtain(True)
     leader.task.on_responses([interruption(leader.subscriptions[ANN, AGENT])], leader.now_ms)
     leader.advance(GRACE_MS)
-    assert (leader.subscribed, leader.roles.given) == (set(), {})
+    assert (leader.subscribed, leader.remote_policies.given) == (set(), {})
 
 
 def test_a_failed_subscription_loses_its_verdict_and_is_reopened(monkeypatch):
@@ -270,7 +272,11 @@ def test_a_permit_without_a_viewer_is_closed_after_a_whole_idle_period(is_viewer
     for is_open in True, is_viewer:
         assert leader.task.step_ms == leader.now_ms + IDLE_MS
         leader.advance(IDLE_MS)
-        assert (bool(leader.subscribed), bool(leader.roles.given), leader.task.at_rest) == (is_open, is_open, not is_open)
+        assert (bool(leader.subscribed), bool(leader.remote_policies.given), leader.task.at_rest) == (
+            is_open,
+            is_open,
+            not is_open,
+        )
 
 
 @pytest.mark.parametrize(("used_ms", "is_open"), [(0, False), (1, True)])
@@ -314,11 +320,13 @@ def test_a_principal_that_uses_one_verdict_at_a_time_never_reaches_its_limit(mon
     leader = Leader()
     leader.obtain(False, BOB)
     for number in range(5):  # no time passes
-        leader.roles.org = f"o{number}"
+        leader.remote_policies.org = f"o{number}"
         assert leader.check() == "waits"
         leader.decide(True, source=f"{AGENT}{number}")
         assert leader.check() == {f"{AGENT}{number}": True}
-    assert set(leader.subscriptions) == set(leader.roles.given) == {(BOB, AGENT), (ANN, f"{AGENT}3"), (ANN, f"{AGENT}4")}
+    assert (
+        set(leader.subscriptions) == set(leader.remote_policies.given) == {(BOB, AGENT), (ANN, f"{AGENT}3"), (ANN, f"{AGENT}4")}
+    )
 
 
 @pytest.mark.parametrize("event", ["used", "admitted"])
@@ -375,5 +383,5 @@ def test_only_a_serving_leader_queues_operations_and_only_so_many(serves, has_ta
     replica.health = SimpleNamespace(halted="", failed="")
     replica.proposer = SimpleNamespace(refusal=lambda: refusal)
     replica.leader_tasks = SimpleNamespace(alarms=object() if has_tasks else None, get=lambda kind: leader.task)
-    await_roles(replica, [(ONE, Operation(number, Kind.SEND, *A, ANN)) for number in (1, 2)], leader.turn)
+    await_verdicts(replica, [(ONE, Operation(number, Kind.SEND, *A, ANN)) for number in (1, 2)], leader.turn)
     assert {number: failure.reason for number, failure in take_failures(leader.turn).items()} == reasons

@@ -1,4 +1,4 @@
-"""The leader task that obtains the verdicts of roles.
+"""The leader task that obtains the verdicts of remote policies.
 
 Each verdict comes from a permit (`cluster.shard.reads.permit_table`). All documents of one space in this shard share a
 principal's permit, so its cost depends neither on their number nor on the size of the source. The task proposes nothing.
@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, Instance, Roles
+from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, Instance, RemotePolicies
 from cluster.documents.verdicts import ABSTAINED, Verdict, Verdicts, guest_key, has_key, prefix_of
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, Unavailable
 from cluster.foundation.empty import NO_ITEMS
@@ -84,8 +84,8 @@ class _Permit(Subscription):
     waiters: set[Name] = field(default_factory=set)
 
 
-class RoleTask(LeaderTask):
-    """Keeps the verdicts that the operations and viewers of one shard need. It is `DocumentCache.roles`."""
+class RemotePolicyTask(LeaderTask):
+    """Keeps the verdicts that the operations and viewers of one shard need. It is `AccessChecks.remote_policies`."""
 
     __slots__ = (
         "_by_principal",
@@ -116,7 +116,7 @@ class RoleTask(LeaderTask):
     ) -> None:
         super().__init__(cache, damage)
         self._checks = checks
-        checks.roles = self
+        checks.remote_policies = self
         self._fanout = fanout
         self._retry = retry
         self._reconsider: Callable[[Name, str], None] = lambda name, principal: None
@@ -142,7 +142,7 @@ class RoleTask(LeaderTask):
         """The documents whose waiting operations the next step retries."""
 
     @classmethod
-    def begin(cls, replica: ShardReplica) -> RoleTask:
+    def begin(cls, replica: ShardReplica) -> RemotePolicyTask:
         """See LeaderTask."""
         watches = replica.read_server.reader.waiting_watches
         return cls(
@@ -166,32 +166,32 @@ class RoleTask(LeaderTask):
 
         Raises Undecided if the operation must wait, Unavailable if it needs a verdict that is missing, or Overloaded.
         """
-        roles = instance.roles
-        assert roles is not None, "the class has roles"
-        prefixes = links_read_by(operation, roles.uses)
+        remote_policies = instance.remote_policies
+        assert remote_policies is not None, "the class has remote policies"
+        prefixes = links_read_by(operation, remote_policies.uses)
         if prefixes and operation.channel == ADDED_CHANNEL:
             raise InvalidRequest("each increment of this tally needs its own message, which carries its sender's verdicts")
 
         name = (operation.space, operation.key)
         sender = Principal.parse(operation.principal)
-        sources = roles.sources(prefixes)
+        sources = remote_policies.sources(prefixes)
         permits = [self._permit(name, source, sender) for source in sources]
         if operation.kind == Kind.SEND and operation.channel == ADOPT_CHANNEL:
             guest = instance.adopted_guest(operation.payload)
             if guest is not None:
                 permits += [self._permit(name, source, guest) for source in sources]
-        if not _give(roles, name, permits):
+        if not _give(remote_policies, name, permits):
             raise self.undecided(operation)
         if operation.kind == Kind.WATCH:
-            roles.watched = roles.sources(roles.uses.watch)
+            remote_policies.watched = remote_policies.sources(remote_policies.uses.watch)
         else:
             for permit in permits:
                 permit.is_claimed = False
 
         missing = {prefix_of(permit.question.source) for permit in permits if permit.verdict is None}
-        if needed := missing & links_read_by(operation, roles.needs):
+        if needed := missing & links_read_by(operation, remote_policies.needs):
             raise _unconfirmed(min(needed))
-        missing_at_gate = missing & roles.uses.gate
+        missing_at_gate = missing & remote_policies.uses.gate
         if missing_at_gate and not instance.admits(sender):
             raise _unconfirmed(min(missing_at_gate))
 
@@ -204,14 +204,20 @@ class RoleTask(LeaderTask):
                 verdicts[key] = permit.verdict
         return verdicts
 
-    def prepare_gate(self, roles: Roles, name: Name, who: Principal, reconsider: Callable[[Name, str], None]) -> bool:
+    def prepare_gate(
+        self, remote_policies: RemotePolicies, name: Name, who: Principal, reconsider: Callable[[Name, str], None]
+    ) -> bool:
         """Give a document the verdicts that its gate can read for the recipient of an ask. Return False if they must wait.
 
         reconsider: called from now on whenever a document's verdict for a principal arrives or is withdrawn.
         """
         self._reconsider = reconsider
         with suppress(Overloaded, Unavailable):
-            return _give(roles, name, [self._permit(name, source, who) for source in roles.sources(roles.uses.gate)])
+            return _give(
+                remote_policies,
+                name,
+                [self._permit(name, source, who) for source in remote_policies.sources(remote_policies.uses.gate)],
+            )
         return False
 
     def guess(self, space: str, who: Principal, source: str) -> Verdict:
@@ -250,10 +256,10 @@ class RoleTask(LeaderTask):
 
     def on_change(self, live: LiveDocument, turn: ReadyBuilder) -> None:
         """Restart the watches of a document whose key fields or code have changed."""
-        if live.instance is None or live.instance.roles is None or live.id not in self._fanout.documents:
+        if live.instance is None or live.instance.remote_policies is None or live.id not in self._fanout.documents:
             return
-        roles = live.instance.roles
-        if roles.watched != roles.sources(roles.uses.watch):
+        remote_policies = live.instance.remote_policies
+        if remote_policies.watched != remote_policies.sources(remote_policies.uses.watch):
             self._fanout.end_viewers(live.id, _changed(), turn, lost=True)
 
     def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
@@ -442,7 +448,7 @@ class RoleTask(LeaderTask):
 
     def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Withdraw all verdicts, and redirect the operations that still wait."""
-        self._checks.roles = None
+        self._checks.remote_policies = None
         for permit in self._permits.values():
             for name in list(permit.users):
                 self._withdraw(permit, name, error, turn)
@@ -450,25 +456,25 @@ class RoleTask(LeaderTask):
         return NO_ITEMS
 
 
-def await_roles(replica: ShardReplica, waiting: list[Waiting], turn: ReadyBuilder) -> None:
+def await_verdicts(replica: ShardReplica, waiting: list[Waiting], turn: ReadyBuilder) -> None:
     """Queue operations until their verdicts have arrived."""
-    briefly = replica.access_checks.roles is None  # they could not request any yet
+    briefly = replica.access_checks.remote_policies is None  # they could not request any yet
     for stream, operation in waiting:
         try:
             if not replica.serves or replica.leader_tasks.alarms is None:
                 raise replica.proposer.refusal() or not_leader(replica)
-            replica.leader_tasks.get(RoleTask).wait(stream, operation, briefly=briefly)
+            replica.leader_tasks.get(RemotePolicyTask).wait(stream, operation, briefly=briefly)
         except ClusterError as error:
             refuse(stream, operation, error, turn)
 
 
-def _give(roles: Roles, name: Name, permits: list[_Permit]) -> bool:
+def _give(remote_policies: RemotePolicies, name: Name, permits: list[_Permit]) -> bool:
     """Give a document the verdicts of these permits. Return False, and give none, if one is still awaited."""
     if any(permit.is_awaited for permit in permits):
         return False
     for permit in permits:
         permit.users[name] = True
-        roles.set_verdict(permit.question.who, permit.question.source, permit.verdict)
+        remote_policies.set_verdict(permit.question.who, permit.question.source, permit.verdict)
     return True
 
 
