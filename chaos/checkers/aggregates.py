@@ -22,7 +22,8 @@ from chaos.checkers.history import Call, Name
 from chaos.checkers.violation import Violation
 from cluster.documents import canonical_json
 from cluster.documents.views.contributions import Contribution
-from cluster.errors import CodeMissing, StorageError
+from cluster.errors import StorageError
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.session.operations import Counted, Kind
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.model.document import LiveDocument, decode_record
@@ -87,7 +88,7 @@ class Aggregates(WorkloadChecker):
         """Check the index of each shard for which the node answers queries."""
         for replica in node.core.replicas.values() if self._counted else ():
             if replica.reader.totals is not None and replica.serves:
-                with suppress(CodeMissing, StorageError):
+                with suppress(DocumentNotReady, StorageError):
                     self._check(replica)
 
     def _check(self, replica: ShardReplica) -> None:

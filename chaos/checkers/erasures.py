@@ -14,7 +14,8 @@ import msgspec
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import Name, Revision
 from chaos.checkers.violation import Violation
-from cluster.errors import CodeMissing, StorageDamaged
+from cluster.errors import StorageDamaged
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.model.document import DocumentCheckpoint
 from cluster.shard.model.entries import LogCommand
@@ -111,7 +112,7 @@ def _stored(node: SimulatedNode, replica: ShardReplica, document: DocumentId) ->
     try:
         yield "its record", replica.cache.get(document.space, document.key).record()
         yield "its stored record", replica.cache.read_checkpoint(document) or b""
-    except (StorageDamaged, CodeMissing):
+    except (StorageDamaged, DocumentNotReady):
         pass  # latent corruption, or code that a new leader has not fetched yet
     if not replica.incomplete:
         for value in _values(node, Family.HISTORY, keys.history_document(replica.id, document)):

@@ -19,7 +19,8 @@ from chaos.checkers.history import Name
 from chaos.checkers.violation import Violation
 from chaos.plans.faults import ClocksAhead
 from cluster.documents.runtime import Code
-from cluster.errors import CodeMissing, HistoryTrimmed, StorageError
+from cluster.errors import HistoryTrimmed, StorageError
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import DocumentId
 from cluster.node.restore.catalog.history import read_older
 from cluster.shard.model.document import LiveDocument
@@ -76,7 +77,7 @@ class OldHistory(Checker):
             if not installed:
                 raise Violation("old history", f"{node.name}: {error.message}") from None
             return  # peers deleted the history during its transfer, which can outlast the short retention of simulated runs
-        except (StorageError, CodeMissing):
+        except (StorageError, DocumentNotReady):
             return  # the disk has a fault, or the node never needed the code
         if is_cut(first.body) and self.world.scenario.archive is not None and not installed:
             rows = self._archived(document, first) + rows

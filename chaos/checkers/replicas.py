@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, TypeVar
 from chaos.checkers.checker import Checker
 from chaos.checkers.history import NOWHERE, Name, Revision
 from chaos.checkers.violation import Violation
-from cluster.errors import CodeMissing, StorageDamaged, StorageError
+from cluster.errors import StorageDamaged, StorageError
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.archive.bases import Records
 from cluster.shard.model.document import decode_head, decode_record
@@ -171,7 +172,7 @@ class Replicas(Checker):
             live = replica.cache.get(*name)
         except StorageDamaged:
             return  # latent corruption: the first read triggers a repair of the replica before it is served
-        except CodeMissing:
+        except DocumentNotReady:
             return  # the document arrived in a snapshot, and this node fetches its code on first use
         if live.epoch or live.index:
             self._compare_record(node.name, replica.id, name, live.record())

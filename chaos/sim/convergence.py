@@ -6,7 +6,7 @@ from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
 from chaos.sim.node import SimulatedNode
 from chaos.sim.world import World
-from cluster.errors import CodeMissing
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.shard.replica import ShardReplica
 
 HEAL_MS = 60_000.0
@@ -61,7 +61,7 @@ def _unfinished(world: World) -> list[str]:
     try:
         for observer in world.observers[Observer.behind]:
             found = found or observer.behind()
-    except CodeMissing as error:
+    except DocumentNotReady as error:
         return [error.message]  # a new leader has not run the document yet, and fetches its code now
     return found
 

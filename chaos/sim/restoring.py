@@ -22,7 +22,8 @@ from chaos.checkers.violation import Violation
 from chaos.sim import divergence
 from chaos.sim.bare_admin import places_of, run_command
 from chaos.sim.lone_node import LoneNode
-from cluster.errors import ArchiveDamaged, ClusterError, CodeMissing, StorageDamaged
+from cluster.errors import ArchiveDamaged, ClusterError, StorageDamaged
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.foundation.session.table import StoredTable
 from cluster.ids import SYSTEM_KEY, SYSTEM_SHARD, SYSTEM_SPACE, NodeId
@@ -257,7 +258,7 @@ def _without_places(table: StoredTable) -> StoredTable:
 def _record(replica: ShardReplica, name: Name) -> DocumentCheckpoint | None:
     try:
         return decode_record(replica.cache.get(*name).record())
-    except (StorageDamaged, CodeMissing):
+    except (StorageDamaged, DocumentNotReady):
         return None  # latent corruption, or code that a new leader has not fetched yet
 
 

@@ -17,7 +17,8 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import UnaryCall
-from cluster.errors import CodeMissing, StorageError
+from cluster.errors import StorageError
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
 from cluster.shard.apply.thaws import ThawOrder
@@ -82,7 +83,7 @@ class Thaws:
                 continue
             try:
                 live = replica.cache.get(space, key)
-            except (CodeMissing, StorageError):
+            except (DocumentNotReady, StorageError):
                 continue
             if live.alive:
                 found[str(node.name)] = live.epoch, live.record()

@@ -24,12 +24,12 @@ from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
 from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.errors import FileGone, OutcomeUnknown, StorageError, UploadLost
+from cluster.errors.not_ready import DocumentBusy
 from cluster.foundation.http2.pipelining import each_of, pipelined
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import DocumentId, Principal
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
-from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.storage.files import PART_BYTES, part_count
 
 if TYPE_CHECKING:

@@ -21,7 +21,8 @@ from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import ScheduledOperation
 from chaos.sim.clients import SessionClient
 from cluster.documents.deploy.bundle import Bundle, decode
-from cluster.errors import CodeMissing, StorageDamaged, UnknownSpace
+from cluster.errors import StorageDamaged, UnknownSpace
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.session.client_events import (
     Answered,
     ArgumentsChanged,
@@ -163,7 +164,7 @@ class Watchers(Observer):
         Some pages end just before the last document.
         """
         ranked: list[dict[str, Any]] = []
-        with suppress(CodeMissing, StorageDamaged):  # then there are fewer pages
+        with suppress(DocumentNotReady, StorageDamaged):  # then there are fewer pages
             views = self.world.live_pages.documents().values()
             ranked = sorted(views, key=lambda view: (view["number"], view["name"]))
         for reverse in (False, True) if len(ranked) > 1 else ():

@@ -12,7 +12,9 @@ The first line of each class docstring is the error's default message. The remai
 `name: meaning` on a new line, with continuation lines indented. `python -m cluster.cli.errors_page` generates docs/errors.md
 from these docstrings.
 
-wording.py  clearer wording for error messages that are part of replicated responses
+not_ready.py  the internal errors for a document that is parked, busy, loading or cold
+obstacles.py  the reasons why a document is not ready, and the base of the errors that name one
+wording.py    clearer wording for error messages that are part of replicated responses
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ import re
 from collections.abc import Callable
 from typing import ClassVar, Final
 
+from cluster.errors.obstacles import DocumentNotReady, Obstacle
 from cluster.errors.wording import reworded
 
 
@@ -173,8 +176,10 @@ class TokenExpired(RetryableError):
     """The stream's token has expired; reopen the stream with a new token to resume without loss."""
 
 
-class CodeMissing(RetryableError):
+class CodeMissing(RetryableError, DocumentNotReady):
     """This node has not fetched or compiled the document's code yet."""
+
+    obstacle = Obstacle.CODE
 
 
 # -- rejected requests -----------------------------------------------------------------------------------------------

@@ -17,7 +17,8 @@ from typing import Final, TypeVar
 from cluster.documents.deploy.analysis import analyse
 from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.loader import Loadable, is_loaded
-from cluster.errors import ClusterError, CodeMissing
+from cluster.errors import ClusterError
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.frozen_heap import drop_frames
 from cluster.foundation.logs import log_event
 from cluster.node.core.deploy.analyses import AnalysedLoader
@@ -87,7 +88,7 @@ class CodeAnalysis:
         while True:
             try:
                 return self._loop.run_long(work)
-            except CodeMissing:
+            except DocumentNotReady:
                 self.begin()
                 if not self._tasks:
                     raise  # the bundle has not reached this node yet

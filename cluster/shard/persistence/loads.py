@@ -17,9 +17,9 @@ from cluster.documents.fibers import FIBERS, Fiber, Paused, pausable
 from cluster.documents.meter import pause_point
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged
+from cluster.errors.not_ready import DocumentLoading
 from cluster.ids import DocumentId, Name, ShardId
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import DocumentLoading
 from cluster.shard.persistence.budget import SLICE_BYTES, CacheBudget
 
 if TYPE_CHECKING:

@@ -28,7 +28,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.documents.handlers.connections import connection_of, connection_payload
 from cluster.documents.runtime import CONNECT_CHANNEL, DISCONNECT_CHANNEL, Instance
-from cluster.errors import ApplyHalted, ClusterError, CodeMissing, ConnectionUnchanged, Overloaded, StorageDamaged, Unavailable
+from cluster.errors import ApplyHalted, ClusterError, ConnectionUnchanged, Overloaded, StorageDamaged, Unavailable
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Failure, Operation, Reply
@@ -434,7 +435,7 @@ class Connections(LeaderTask):
         """Return a document, or None if it cannot be loaded now."""
         try:
             return self._cache.get(*name)
-        except CodeMissing:
+        except DocumentNotReady:
             return None
         except ApplyHalted as error:
             self._damage.unfit = error.message

@@ -12,13 +12,15 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster.errors import ClusterError, CodeMissing, Overloaded, StaleRoute, StorageDamaged
+from cluster.errors import ClusterError, Overloaded, StaleRoute, StorageDamaged
+from cluster.errors.not_ready import DocumentCold
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, SHARED, AccessChecks, Freshness, has_links, stale_link
-from cluster.shard.persistence.cache import DocumentCache, DocumentCold
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage, find_or_halt
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
@@ -190,7 +192,7 @@ class LinkGuard(LeaderTask):
             pass
         except StorageDamaged as error:
             self._damage.unreadable = error.message
-        except CodeMissing as error:
+        except DocumentNotReady as error:
             self._unloaded[name] = None
             if isinstance(error, DocumentCold):
                 self._cache.want(name)

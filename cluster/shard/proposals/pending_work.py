@@ -10,10 +10,11 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
+from cluster.errors import StaleRoute, StorageDamaged
+from cluster.errors.not_ready import DocumentBusy
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage, find_or_halt
 from cluster.shard.storage.keys import document_of
@@ -92,7 +93,7 @@ class PendingWorkScanner:
                 live = find_or_halt(self._cache, name, self._damage)
             except DocumentBusy:
                 self._busy.append(name)
-            except CodeMissing:
+            except DocumentNotReady:
                 self._again = True
             except StaleRoute:
                 pass  # a split moved it, so the child shard handles it

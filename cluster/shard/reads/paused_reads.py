@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from cluster.documents.fibers import FIBERS, Paused, pausable
 from cluster.documents.meter import METER
 from cluster.errors import ClusterError
+from cluster.errors.not_ready import DocumentBusy
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import BusyRead, DocumentBusy
+from cluster.shard.model.parked import BusyRead
 from cluster.shard.persistence import busy_documents
 
 if TYPE_CHECKING:

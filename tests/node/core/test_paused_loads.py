@@ -6,11 +6,12 @@ from cluster.documents.deploy import bundle
 from cluster.documents.fibers import FIBERS
 from cluster.documents.state.sliced_dump import SlicedDump
 from cluster.errors import StorageDamaged
+from cluster.errors.not_ready import DocumentLoading
 from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.entries import Abort
-from cluster.shard.model.parked import CommandLocation, DocumentLoading, ParkedState
+from cluster.shard.model.parked import CommandLocation, ParkedState
 from cluster.shard.persistence import loads, slicing
 from cluster.shard.persistence.eviction import evict
 from cluster.shard.storage.engine import Batch

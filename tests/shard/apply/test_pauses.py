@@ -8,13 +8,14 @@ from cluster.documents.fibers import FIBERS
 from cluster.documents.runaways import Runaway
 from cluster.documents.runtime import DELETE_CHANNEL, CodeFailure
 from cluster.errors import ApplyHalted, StorageDamaged
+from cluster.errors.not_ready import DocumentBusy
 from cluster.foundation.session.trace_context import CONTEXT_BYTES
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.entries import SEMANTICS, Abort, CommandKind, Entry, Isolation, encode_entry
-from cluster.shard.model.parked import CommandLocation, DocumentBusy, ParkedState
+from cluster.shard.model.parked import CommandLocation, ParkedState
 from cluster.shard.persistence import busy_documents, slicing
 from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from cluster.shard.persistence.space_scan import SpaceScan

@@ -3,11 +3,11 @@
 import pytest
 
 from cluster.errors import StaleRoute
+from cluster.errors.not_ready import DocumentCold
 from cluster.ids import Position
 from cluster.shard.model.purge_summary import PurgeRecord
 from cluster.shard.persistence import budget, eviction, holds, housekeeping, slice_budget
 from cluster.shard.persistence import cache as caching
-from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from tests.seeds import chance
 from tests.shard.apply.operations import offloaded

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.errors import StorageDamaged
-from cluster.shard.model.parked import DocumentLoading
+from cluster.errors.not_ready import DocumentLoading
 from cluster.shard.persistence import loads
 from cluster.shard.persistence.budget import CacheBudget
 from tests.documents.pauses import pausing

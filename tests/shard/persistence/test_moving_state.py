@@ -6,13 +6,14 @@ from msgspec.structs import replace
 
 from cluster.documents.runtime import DELETE_CHANNEL
 from cluster.errors import InvalidName
+from cluster.errors.not_ready import DocumentParked
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Configuration, SnapshotMeta
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind, FirstRow, Isolation, decode_first_row, encode_row
-from cluster.shard.model.parked import CommandLocation, DocumentParked, ParkedState
+from cluster.shard.model.parked import CommandLocation, ParkedState
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import cache as caching
 from cluster.shard.persistence import holds, split_data

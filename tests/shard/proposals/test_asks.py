@@ -12,13 +12,12 @@ import pytest
 
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import CodeMissing, StorageDamaged, Unavailable
+from cluster.errors.not_ready import DocumentCold, DocumentParked
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import HeldAlarms
-from cluster.shard.model.parked import DocumentParked
 from cluster.shard.persistence import slice_budget
-from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import ask_leases, asks
 from cluster.shard.proposals.ask_leases import AskLeases
 from cluster.shard.proposals.asks import CODE_WAIT_MS, GONE_MS, LATER_MS, LEASE_MS_MAX, LEASE_MS_MIN, TAKEN_MAX, Asks, Progress

@@ -24,6 +24,7 @@ from cluster.errors import (
     TooLarge,
     UploadLost,
 )
+from cluster.errors.not_ready import DocumentCold, DocumentLoading
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Cause, Kind, Operation
@@ -48,10 +49,9 @@ from cluster.shard.model.entries import (
 )
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.model.link_freshness import AccessChecks, Unconfirmed, Undecided
-from cluster.shard.model.parked import DocumentLoading
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
-from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, DocumentCold
+from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
 from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
 from cluster.shard.proposals.remote_policies.commands import with_verdicts

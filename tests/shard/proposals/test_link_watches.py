@@ -11,6 +11,8 @@ import pytest
 from cluster.documents.handlers.links import Update, decode_update
 from cluster.documents.runtime import LINK_CHANNEL, NO_LINK_USES, LinkUses
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged, Unavailable
+from cluster.errors.not_ready import DocumentCold
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Cause, Delta, Kind, Reply
 from cluster.shard.messages.ready import ReadyBuilder
@@ -18,7 +20,6 @@ from cluster.shard.model.causes import UNKNOWN
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, LogCommand
 from cluster.shard.model.link_freshness import DOUBT_MAX, GRACE_MS, SHARED, Freshness, digest_of
 from cluster.shard.model.read_observer import NO_OBSERVER
-from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import link_guard, links
 from cluster.shard.proposals.link_guard import LinkGuard, await_links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, PAUSE_MS, PAUSE_MS_MAX, STUCK_MS, Links, pause_after
@@ -276,7 +277,7 @@ def test_an_update_loads_an_evicted_document_only_if_it_has_link_handlers(error)
 
     leader.documents.errors = {}
     leader.run(LATER_MS)
-    assert leader.sent == (["+x"] if isinstance(error, CodeMissing) else [])
+    assert leader.sent == (["+x"] if isinstance(error, DocumentNotReady) else [])
 
 
 def test_the_commands_of_a_step_are_bounded_and_an_awaited_document_is_opened_first(monkeypatch):
@@ -332,7 +333,7 @@ def test_a_shared_watch_reports_its_value_to_the_aggregates_until_none_needs_it(
 
 @pytest.mark.parametrize("error", [CodeMissing("fetching"), DocumentCold("cold"), StorageDamaged("bad"), StaleRoute("moved")])
 def test_a_counted_document_that_cannot_be_loaded_is_stale_until_a_retry_succeeds(error):
-    leader, noted, is_transient = Leader(), [], isinstance(error, CodeMissing)
+    leader, noted, is_transient = Leader(), [], isinstance(error, DocumentNotReady)
     counted = SimpleNamespace(sources={".card/x"}, followed={"a": None}, note_document=lambda key, _: noted.append(key))
     leader.totals = SimpleNamespace(counted_links=lambda space: counted, last_change=0)
     for key in "ab":

@@ -7,8 +7,8 @@ import math
 import pytest
 
 from cluster.errors import CodeMissing, StaleRoute, StorageDamaged
+from cluster.errors.not_ready import DocumentBusy
 from cluster.ids import DocumentId
-from cluster.shard.model.parked import DocumentBusy
 from cluster.shard.proposals import pending_work as walk_module
 from cluster.shard.proposals.pending_work import LATER_MS, PendingWorkScanner
 from tests.shard.lone_replica import raising

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.errors import Unavailable
+from cluster.errors.not_ready import DocumentCold
 from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD
 from cluster.raft.effects import Ticket
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 from cluster.shard.model.link_freshness import Unconfirmed, Undecided
-from cluster.shard.persistence.cache import DocumentCold
 from cluster.shard.proposals import in_flight
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.leader_tasks import LeaderTasks

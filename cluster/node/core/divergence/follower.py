@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.errors import ApplyHalted, StorageDamaged
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import LogIndex, Name, ShardId
 from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.divergence.reports import DivergenceReports
@@ -55,7 +56,7 @@ class FollowerComparer:
         return False
 
     def ask(self, question: DivergenceQuery, turn: ReadyBuilder) -> None:
-        """Accept a leader's query, and answer it immediately if possible. Raises CodeMissing or StorageDamaged."""
+        """Accept a leader's query, and answer it immediately if possible. Raises DocumentNotReady or StorageDamaged."""
         self._waiting[(question.shard, type(question))] = question
         self._answer(question, turn)
 
@@ -67,7 +68,7 @@ class FollowerComparer:
                 del self._waiting[key]
                 continue
             # The next read will detect and report any corruption.
-            with work_for(replica), suppress(CodeMissing, ApplyHalted, StorageDamaged):
+            with work_for(replica), suppress(DocumentNotReady, ApplyHalted, StorageDamaged):
                 self._answer(question, turn)
 
     def _answer(self, question: DivergenceQuery, turn: ReadyBuilder) -> None:

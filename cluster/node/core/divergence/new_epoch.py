@@ -17,7 +17,7 @@ from cluster.shard.replica import ShardReplica
 
 
 def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply], right: bytes) -> bool:
-    """Whether a heal that is logged now would reach a stub on the majority. Raises CodeMissing or StorageDamaged.
+    """Whether a heal that is logged now would reach a stub on the majority. Raises DocumentNotReady or StorageDamaged.
 
     right: the majority's chain.
     """
@@ -28,7 +28,7 @@ def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply],
 
 
 def plan_heal(replica: ShardReplica, report: Divergence, answers: Iterable[EvidenceReply], right: bytes) -> LogCommand | None:
-    """Return the command that raises the epoch, if one is needed. Raises CodeMissing or StorageDamaged.
+    """Return the command that raises the epoch, if one is needed. Raises DocumentNotReady or StorageDamaged.
 
     replica: the leader, which may itself be outvoted.
     right: the majority's chain.

@@ -101,7 +101,7 @@ class DivergenceReports:
         right: bytes | None,
         remedy: Resolution,
     ) -> Divergence:
-        """Build a document's report, or update its open one. Raises CodeMissing or StorageDamaged.
+        """Build a document's report, or update its open one. Raises DocumentNotReady or StorageDamaged.
 
         The first differing command changes only if an earlier one is found, or if replicas diverge in another epoch, because a
         repair or freeze applies to the epoch in its report.
@@ -159,7 +159,7 @@ class DivergenceReports:
         """Broadcast an open report as soon as one replica differs, without waiting for the remaining responses.
 
         If only the leader knew of the divergence and then failed, the incorrect replica could become leader and spread its
-        state through snapshots. Raises CodeMissing or StorageDamaged.
+        state through snapshots. Raises DocumentNotReady or StorageDamaged.
         """
         members = {peer for peer, _ in replica.raft.configuration.places}
         answers = {sender: answer for sender, answer in answers.items() if sender in members}

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
+from cluster.errors import ApplyHalted, StorageDamaged
+from cluster.errors.obstacles import DocumentNotReady
 from cluster.ids import ShardId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.node_metadata import ReplicaRecord
@@ -88,7 +89,7 @@ class RetiredReplays:
             if replay.applied >= replay.last or replay.applied + 1 == record.halted_at:
                 return ReplayStatus.ENDED
             replay.apply_next(now_ms, self._turn)
-        except CodeMissing:
+        except DocumentNotReady:
             return ReplayStatus.STALLED
         except (ApplyHalted, StorageDamaged):
             return ReplayStatus.ENDED  # the copy stays uncovered, and is reported

@@ -63,7 +63,7 @@ class RetiredReplay:
         self.last = min(salvage.last_index, Log(salvage.log).committed_by(committed))
 
     def apply_next(self, now_ms: float, turn: ReadyBuilder) -> None:
-        """Apply one entry. Raises ApplyHalted, CodeMissing or StorageDamaged, after which this replay cannot continue."""
+        """Apply one entry. Raises ApplyHalted, DocumentNotReady or StorageDamaged, after which this replay cannot continue."""
         index = LogIndex(self.applied + 1)
         term = self._log.term(index)
         payload = self._log.runs(index, index, 0)[0].payloads[0]

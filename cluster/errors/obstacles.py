@@ -1,0 +1,31 @@
+"""The reasons why a node cannot use a document yet. They are internal: clients see CODE_MISSING or UNAVAILABLE, or wait."""
+
+from __future__ import annotations
+
+import enum
+from typing import ClassVar
+
+
+class Obstacle(enum.Enum):
+    """What keeps a document from serving an operation now."""
+
+    CODE = enum.auto()
+    """This node has not fetched or compiled its code."""
+    PARKED = enum.auto()
+    """One of its commands was interrupted, so it lags behind its shard."""
+    BUSY = enum.auto()
+    """Work on it has paused."""
+    LOADING = enum.auto()
+    """It is being loaded in time slices."""
+    COLD = enum.auto()
+    """It is in the archive, or on its way there."""
+
+
+class DocumentNotReady(Exception):
+    """The base of the retryable errors that name an obstacle. Catch it where any obstacle is handled alike.
+
+    It is not a `ClusterError` itself, because it has no reason on the wire.
+    """
+
+    obstacle: ClassVar[Obstacle]
+    message: str
