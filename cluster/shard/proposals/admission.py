@@ -32,7 +32,7 @@ from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
 from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of, usage_ms
-from cluster.shard.messages.ready import NOBODY, StreamKey
+from cluster.shard.messages.ready import StreamKey
 from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
@@ -158,7 +158,7 @@ class _Jobs(Flow):
     __slots__ = ("cost", "jobs", "key", "principal")
 
     def __init__(self, job: Job, account: Account) -> None:
-        super().__init__(job.command.space, _name_of(job), account)
+        super().__init__(job.command.space, _name_of(job), account, is_background=not job.is_awaited)
         self.key = job.command.key
         self.principal = job.command.principal
         self.jobs: deque[Job] = deque()
@@ -169,8 +169,8 @@ class _Jobs(Flow):
         return 0.0 if self.cost is None else self.cost.expected_ms(self.key, self.principal)
 
 
-def _name_of(job: Job) -> tuple[str, str, StreamKey]:
-    return job.command.principal, job.command.key, NOBODY
+def _name_of(job: Job) -> tuple[str, str, bool]:
+    return job.command.principal, job.command.key, job.is_awaited
 
 
 class Admission:

@@ -29,11 +29,13 @@ class Job(Struct, eq=False):
     """A background command: one that the leader itself has made.
 
     number: the ID under which its reply is addressed to `NOBODY`.
+    is_awaited: whether a client's request waits for it, so that it goes before other background commands.
     """
 
     command: LogCommand
     number: int = 0
     causes: list[Cause] = []
+    is_awaited: bool = False
 
 
 class Wait(NamedTuple):

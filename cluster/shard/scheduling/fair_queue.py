@@ -2,6 +2,8 @@
 
 A flow is a queue of work with one payer, which is a principal or a document. A flow that cannot proceed is suspended, and costs
 nothing until it is resumed.
+
+Invariant: among the flows that wait for one handler, a background flow proceeds only after all those that a client waits for.
 """
 
 from __future__ import annotations
@@ -9,14 +11,17 @@ from __future__ import annotations
 import heapq
 import math
 from abc import ABC, abstractmethod
+from bisect import insort
 from collections import deque
 from collections.abc import Hashable, Iterator
 from itertools import count
+from operator import attrgetter
 from typing import Final, Generic, TypeVar
 
 from cluster.shard.accounting.fair_shares import Account, raise_level
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
 from cluster.shard.scheduling.scheduler import Claimant, Scheduler
+from cluster.shard.scheduling.slow_lane import OFFER_MS
 
 _numbers: Final = count(1)
 """Breaks ties in heaps, oldest first."""
@@ -78,12 +83,16 @@ class _Order(Generic[M]):
 
 
 class Flow(_Member):
-    """The base class for the queued work of one payer."""
+    """The base class for the queued work of one payer.
 
-    __slots__ = ("active", "name", "number", "space")
+    is_background: whether no client's request waits for the work.
+    """
 
-    def __init__(self, space: str, name: Hashable, account: Account) -> None:
+    __slots__ = ("active", "is_background", "name", "number", "space")
+
+    def __init__(self, space: str, name: Hashable, account: Account, *, is_background: bool = False) -> None:
         super().__init__(account)
+        self.is_background = is_background
         self.space = space
         self.name = name
         self.number = next(_numbers)
@@ -124,7 +133,7 @@ class FairQueue(Generic[F]):
     claimant: the queue's identity in the slow lane.
     """
 
-    __slots__ = ("_claimant", "_lane_ms", "_order", "_scheduler", "_slow", "_spaces", "_suspended", "_timers")
+    __slots__ = ("_claimant", "_lane_ms", "_order", "_resumed", "_scheduler", "_slow", "_spaces", "_suspended", "_timers")
 
     def __init__(self, scheduler: Scheduler, claimant: Claimant) -> None:
         self._scheduler = scheduler
@@ -132,9 +141,11 @@ class FairQueue(Generic[F]):
         self._spaces: dict[str, _Space[F]] = {}
         self._order: _Order[_Space[F]] = _Order()
         self._suspended: dict[Hashable, deque[F]] = {}
-        """The suspended flows by reason, oldest first."""
+        """The suspended flows by reason: those of clients and then the background flows, each oldest first."""
+        self._resumed: dict[HandlerCost, F] = {}
+        """The last flow of a client that was given a turn of each handler."""
         self._timers: list[tuple[float, int, Hashable]] = []
-        self._slow: dict[HandlerCost, list[tuple[int, F]]] = {}
+        self._slow: dict[HandlerCost, list[tuple[bool, int, F]]] = {}
         """The flows that wait for the slow lane, in a heap for each handler."""
         self._lane_ms = math.inf
 
@@ -166,6 +177,7 @@ class FairQueue(Generic[F]):
             del self._spaces[flow.space]
         if not self._spaces:
             self._suspended = {}
+            self._resumed = {}
             self._timers = []
             self._slow = {}
             self._lane_ms = math.inf
@@ -201,7 +213,11 @@ class FairQueue(Generic[F]):
             self._suspended[reason] = deque()
             if until_ms < math.inf:
                 heapq.heappush(self._timers, (until_ms, next(_numbers), reason))
-        self._suspended[reason].append(flow)
+        flows = self._suspended[reason]
+        if flows and flows[-1].is_background and not flow.is_background:
+            insort(flows, flow, key=attrgetter("is_background"))
+        else:
+            flows.append(flow)
 
     def await_lane(self, flow: F, cost: HandlerCost, key: str) -> None:
         """Suspend a flow for a document until this queue has a turn in the slow lane.
@@ -213,7 +229,7 @@ class FairQueue(Generic[F]):
             flow.active = False
             self._lane_ms = -math.inf
             rank = next(_numbers) if (key, "") in cost.known else -flow.number
-            heapq.heappush(self._slow.setdefault(cost, []), (rank, flow))
+            heapq.heappush(self._slow.setdefault(cost, []), (flow.is_background, rank, flow))
 
     def waits(self, reason: Hashable) -> bool:
         """Whether a flow is suspended for this reason."""
@@ -223,9 +239,24 @@ class FairQueue(Generic[F]):
         """Resume the flows that were suspended for a reason, or only the oldest ones."""
         flows = self._suspended.get(reason)
         while flows and most > 0:
-            most -= self._activate(flows.popleft())
+            if not isinstance(reason, HandlerCost):
+                most -= self._activate(flows.popleft())
+            elif self._must_yield(flows[0], reason):
+                break
+            else:
+                most -= self._give_turn(flows.popleft(), reason)
         if flows is not None and not flows:
             del self._suspended[reason]
+
+    def _give_turn(self, flow: F, cost: HandlerCost) -> bool:
+        """Like `_activate`, for a flow that has waited for a handler."""
+        if not flow.is_background:
+            self._resumed[cost] = flow
+        return self._activate(flow)
+
+    def _must_yield(self, flow: F, cost: HandlerCost) -> bool:
+        """Return whether a flow would take the turn that a client has yet to use. Background commands go first in an entry."""
+        return flow.is_background and cost in self._resumed and self._resumed[cost].active
 
     def resume_timed(self) -> None:
         """Resume all flows that wait for a time."""
@@ -243,11 +274,13 @@ class FairQueue(Generic[F]):
             self.resume(heapq.heappop(self._timers)[2])
         self._lane_ms = math.inf
         for cost, flows in list(self._slow.items()):
-            while flows and flows[0][1].expected_ms < EXPENSIVE_MS:
-                self._activate(heapq.heappop(flows)[1])
-            if flows:
+            while flows and flows[0][-1].expected_ms < EXPENSIVE_MS:
+                self._activate(heapq.heappop(flows)[-1])
+            if flows and self._must_yield(flows[0][-1], cost):
+                self._lane_ms = min(self._lane_ms, now_ms + OFFER_MS)
+            elif flows:
                 self._lane_ms = self._scheduler.lane.due_ms(self._claimant, now_ms)
                 if self._lane_ms <= now_ms:
-                    self._activate(heapq.heappop(flows)[1])
+                    self._give_turn(heapq.heappop(flows)[-1], cost)
             if not flows:
                 del self._slow[cost]

@@ -31,6 +31,7 @@ class HandlerCost:
     background: whether no client sends the runs. No other queue sizes them, so the window also shrinks to two time slices.
     bursts: whether one event, such as a time or a changed link, starts runs in many documents. Each burst then starts slowly.
     known: the recent costs by (key, principal), and by (key, "") for any principal. Empty while all runs are cheap.
+    each_ms: the recent cost of one run, or None. Cheap runs count only while `Scheduler` examines their space.
     waiting: the shards with commands that wait for room in the window.
     """
 
@@ -43,6 +44,7 @@ class HandlerCost:
         "_unknown_ms",
         "background",
         "bursts",
+        "each_ms",
         "in_flight",
         "known",
         "waiting",
@@ -58,6 +60,7 @@ class HandlerCost:
         self._limit = _UNLIMITED
         """The largest window that the costs of the last entry justify."""
         self.in_flight = 0
+        self.each_ms: float | None = None
         self.known: dict[tuple[str, str], float] = NO_ENTRIES
         self.waiting: dict[ShardId, None] = {}
         self._active_ms = self._expensive_ms = -math.inf

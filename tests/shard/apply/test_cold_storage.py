@@ -86,7 +86,9 @@ def test_listings_and_aggregates_see_the_last_change_of_a_document_offloaded_in_
 
     page = msgspec.json.decode(parts.read(parts.operation(Kind.LIST, "", "", b"")).payload)
     assert page["documents"] == [{"key": "a", "epoch": 1, "index": 3}]
-    totals = Totals(parts.cache, parts.checks, parts.fanout.reads, parts.metadata, parts.programs, float, set())
+    totals = Totals(
+        parts.cache, parts.checks, parts.fanout.reads, parts.metadata, parts.programs, float, set(), lambda name: False
+    )
     totals._index_changed(totals._state_of(parts.metadata.space("tally")), turn.batch)
     assert parts.cache.indexer.store("tally").entry("a", turn.batch).position == 3
 

@@ -4,6 +4,8 @@ import json
 
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.shard.map.hashing import HASH_SPACE
+from cluster.shard.model.entries import CommandKind
+from cluster.shard.reads.outdated import OutdatedDocuments
 from cluster.shard.reads.totals import Totals, mark_of
 from tests.shard.reads.authored import COUNTER, Authored
 
@@ -11,15 +13,31 @@ DOUBLED = COUNTER.replace("Line(self.number)", "Line(2 * self.number)").replace(
 
 
 class Leader(Authored):
-    """A shard that serves aggregates. `due` lists the live queries that have woken."""
+    """A shard that serves aggregates. `due` lists the live queries that have woken, and `upgrading` the queued upgrades."""
 
     def __init__(self, keys="abc", source=COUNTER):
         super().__init__(source, keys)
-        self.watched, self.due = set(), []
+        self.watched, self.due, self.upgrading = set(), [], set()
+        self.reads.scheduler.clock = lambda: self.now_ms
+        self.set_upgrade_ms(0.0)
         self.totals = Totals(
-            self.cache, self.checks, self.reads, self.metadata, self.programs, lambda: self.now_ms, self.watched
+            self.cache,
+            self.checks,
+            self.reads,
+            self.metadata,
+            self.programs,
+            lambda: self.now_ms,
+            self.watched,
+            self.upgrading.__contains__,
         )
         self.reader.totals = self.cache.listener = self.totals
+
+    def set_upgrade_ms(self, each_ms):
+        self.reads.scheduler.cost_of(("tally", CommandKind.UPGRADE, "")).each_ms = each_ms
+
+    def find_outdated(self, space=None):
+        shared = self.metadata.unlisted, self.programs, self.reads.scheduler
+        return OutdatedDocuments(space or self.space, self.cache, *shared, self.upgrading.__contains__)
 
     def make_query(self, aggregate="Lines", page=b"", end=HASH_SPACE):
         return Operation(1, Kind.QUERY, "tally", "", "alice@acme", aggregate, page, self.code_hash, index=end)

@@ -157,8 +157,10 @@ def test_replies_that_must_not_overtake_a_delta_are_listed():
 def test_linearizable_reads_and_watches_wait_for_an_upgrade_and_request_it(kind, more, outcome):
     shard = Disk("a")
     shard.live("a").code_revision = shard.programs.compilations.revision
-    shard.reader.upgrades = SimpleNamespace(due=lambda _: True)
+    awaited = []
+    shard.reader.upgrades = SimpleNamespace(due=lambda _: True, note_awaited=awaited.append)
     assert (run(shard, kind, **more), bool(shard.cache.touched)) == (outcome, outcome == "outdated")
+    assert awaited == list(shard.cache.touched)
 
 
 def test_a_full_cache_refuses_only_watches_that_would_pin_another_large_document(monkeypatch):

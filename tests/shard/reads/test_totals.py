@@ -9,7 +9,6 @@ from cluster.errors import HistoryTrimmed, InvalidRequest, Overloaded, StaleRout
 from cluster.shard.indexes.store import IndexDamaged, IndexStore
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.reads import index_pages, outdated, totals
-from cluster.shard.reads.outdated import OutdatedDocuments
 from cluster.shard.reads.totals import LOOK_EVERY_MS
 from tests.seeds import chance
 from tests.shard.lone_replica import raising
@@ -190,7 +189,7 @@ def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkey
     monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 5)
     leader = Leader("abcdefgh")
     leader.deploy(DOUBLED)
-    documents = OutdatedDocuments(leader.space, leader.cache, leader.metadata.unlisted, leader.programs)
+    documents = leader.find_outdated()
     assert (bool(documents), documents.is_searching, documents.deadline_ms) == (True, False, math.inf)
 
     documents.begin_round()
@@ -200,8 +199,8 @@ def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkey
         while leader.cache.touched:
             leader.upgrade(key := leader.cache.touched.popitem()[0][1], leader.bundle)
             assert not documents.examine(key)
-            documents.note_upgrade(now_ms + took_ms + 1 - len(leader.cache.touched))
-        assert documents.deadline_ms == now_ms + took_ms + pause_ms, "the first upgrade ends the batch"
+            documents.note_upgrade(key, now_ms + took_ms - len(leader.cache.touched))
+        assert documents.deadline_ms == now_ms + took_ms + pause_ms, "the last upgrade ends the batch"
 
     documents.upgrade(3_000)
     assert (len(leader.cache.touched), documents.deadline_ms) == (1, math.inf)

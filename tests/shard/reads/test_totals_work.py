@@ -13,7 +13,6 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import slice_budget
 from cluster.shard.reads import index_pages, live_queries, outdated, totals
-from cluster.shard.reads.outdated import OutdatedDocuments
 from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -35,10 +34,6 @@ def follow(leader, cursor=(), feed="Lines"):
     """Return the next cursor of a feed, and the keys that it delivers."""
     _, cursor, _, changes = json.loads(leader.ask(leader.make_query(feed, json.dumps(cursor).encode())))["merged"]
     return cursor, "".join(each["document"] for each in changes)
-
-
-def find_outdated(leader):
-    return OutdatedDocuments(leader.space, leader.cache, leader.metadata.unlisted, leader.programs)
 
 
 def request_upgrades(leader, documents):
@@ -338,7 +333,7 @@ def test_only_living_documents_that_can_be_upgraded_are_outdated():
     leader.live("a").frozen = "by an operator"
     leader.live("b").instance = None
     leader.cache.documents.pop(name("c"))
-    documents = find_outdated(leader)
+    documents = leader.find_outdated()
     assert [documents.examine(key) for key in "abcdx"] == [False, False, True, True, False]
 
 
@@ -346,7 +341,7 @@ def test_documents_that_stay_outdated_take_turns_and_are_requested_once_per_roun
     monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", 2)
     leader = Leader()
     leader.deploy(DOUBLED)
-    documents, requested = find_outdated(leader), []
+    documents, requested = leader.find_outdated(), []
     for allowance in 2, 2, 9:
         monkeypatch.setattr(outdated, "UPGRADED_AT_ONCE", allowance)
         documents.begin_round()
@@ -362,7 +357,7 @@ def test_large_exports_make_batches_smaller(batch_weight, batch, monkeypatch):
     monkeypatch.setattr(outdated, "BATCH_WEIGHT", batch_weight)
     monkeypatch.setattr(outdated, "BYTES_PER_WEIGHT", len(leader.live("a").shown) // 2)
     leader.deploy(DOUBLED)
-    documents = find_outdated(leader)
+    documents = leader.find_outdated()
     documents.begin_round()
     assert request_upgrades(leader, documents) == batch
 
@@ -372,7 +367,7 @@ def test_the_search_proceeds_in_slices_up_to_its_limit(monkeypatch):
     monkeypatch.setattr(outdated, "OUTDATED_MAX", 4)
     leader = Leader("abcdef")
     leader.deploy(DOUBLED)
-    documents = find_outdated(leader)
+    documents = leader.find_outdated()
     documents.begin_round()
     assert request_upgrades(leader, documents) == "ab"
 
@@ -385,7 +380,7 @@ def test_the_search_proceeds_in_slices_up_to_its_limit(monkeypatch):
 def test_the_search_waits_for_a_bundle_that_has_not_arrived():
     leader, other = Leader("a"), Leader("a")
     other.deploy(DOUBLED)
-    documents = OutdatedDocuments(other.space, leader.cache, leader.metadata.unlisted, leader.programs)
+    documents = leader.find_outdated(other.space)
     assert (bool(documents), documents.is_searching, request_upgrades(leader, documents)) == (True, False, "")
 
     leader.deploy(DOUBLED)
@@ -396,6 +391,6 @@ def test_the_search_waits_for_a_bundle_that_has_not_arrived():
 def test_a_document_whose_latest_bundle_is_missing_stays_outdated_but_is_not_upgraded(monkeypatch):
     leader = Leader("a")
     leader.deploy(DOUBLED)
-    documents = find_outdated(leader)
+    documents = leader.find_outdated()
     monkeypatch.setattr(outdated, "changes_exports", raising(CodeMissing("fetching")))
     assert (documents.examine("a"), "a" in documents) == (False, True)
