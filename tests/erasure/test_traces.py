@@ -13,17 +13,19 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from cluster.foundation.session.operations import Kind
+from cluster.ids import DocumentId
 from cluster.node.admin.spaces.documents import DISKS_CLEAR_DAYS
 from cluster.node.core.files import reconciler
 from cluster.node.core.retention import purger
 from cluster.shard.archive.names import BASES, DAY_MS, FILES, LOGS
 from cluster.shard.archive.retention import CLEAR_AFTER_DAYS
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.model.purge_summary import marker_of
 from cluster.shard.storage import rocks
 from tests.erasure.events import BRIEF_EVENTS, pass_a_day
 from tests.erasure.nodes import ARCHIVE_DAYS, StoredWorld
 from tests.erasure.planting import BUNDLE, Fate, Subject
-from tests.erasure.search import check_absent, check_present
+from tests.erasure.search import check_absent, check_present, read_files
 from tests.node.core.world import SHORT_LOGS
 from tests.seeds import first_seed, named_seeds, share
 
@@ -42,6 +44,7 @@ MANUAL = Path(__file__).parents[2] / "docs" / "limits.md"
 
 EXCEPTIONS = {
     "A document that still exists": lambda fate, word: fate is Fate.HISTORY_ERASED and word.use in ("key", "reason"),
+    "The shard and its archive": None,  # the marker is none of the digests that `Word` searches for
     "Copies": None,
     "A node that is down": None,
     "Data set aside": None,
@@ -134,6 +137,12 @@ def check_printed_dates(world, kept, subjects):
     check_search_of_the_rest(world, kept)
 
 
+def check_markers(world, erased, others):
+    """Only the erased document has left a marker."""
+    stored = b"".join(read_files(world.folder).values())
+    assert [each for each in (erased, *others) if marker_of(DocumentId(each.space, each.key)) in stored] == [erased]
+
+
 def check_restored(world, subjects):
     """A restored node removes the erased data within a day. Only a tombstone, with its key and reason, waits for its purge."""
     for _ in range(3):
@@ -185,3 +194,4 @@ def test_no_file_keeps_an_erased_word_beyond_the_printed_date(seed, folder, monk
             check_restored(restored, gone)
             check_printed_dates(restored, kept, gone)
         check_printed_dates(world, kept, subjects)
+        check_markers(world, erased, [kept, edited, visitor, refused])

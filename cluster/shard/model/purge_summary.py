@@ -55,8 +55,12 @@ def merge_floors(floors: Mapping[str, PurgeBounds], later: Mapping[str, PurgeBou
 
 
 def marker_of(document: DocumentId) -> bytes:
-    """Return the marker of a document, which a reader can match only by guessing the name."""
-    return blake2b(f"{document.space}\0{document.key}".encode(), digest_size=MARKER_BYTES).digest()
+    """Return the marker of a document, which a reader can match only by guessing the name.
+
+    It differs from every other digest of the name, which an erasure must remove.
+    """
+    name = f"{document.space}\0{document.key}".encode()
+    return blake2b(name, digest_size=MARKER_BYTES, person=b"erased").digest()
 
 
 def merge_markers(markers: Markers, later: Markers) -> Markers:
