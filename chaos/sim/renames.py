@@ -1,6 +1,7 @@
 """An operator that deploys versions which rename and swap fields, and rolls them back, during faults.
 
-Only some documents are used between two steps, so a rollback finds documents at several withdrawn versions.
+Only some documents are used between two steps, so a rollback finds documents at several withdrawn versions. Each version arms
+an alarm that the earlier ones lack, so these documents revert only if the rollback cancels it.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.checkers.observer import Observer
-from chaos.checkers.renames import check_values
+from chaos.checkers.renames import check_served, check_values
 from chaos.checkers.violation import Violation
 from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
@@ -33,7 +34,8 @@ STEPS: Final = 6
 LINE: Final = (("left", "right"), ("top", "right"), ("right", "top"), ("left", "top"))
 """What each version calls the two fields: after a rename, a swap, and a rename to a name that was used before."""
 
-_SOURCE: Final = """from moot import Command, Document, Record, anyone, field, on
+_SOURCE: Final = """from datetime import timedelta
+from moot import Command, Document, Record, anyone, field, on
 
 class Pair(Record):
 {fields}
@@ -48,10 +50,19 @@ class Renamed(Document, version={version}):
         self.{first} = number
         self.{second} = -number
         self.pairs.append(Pair({first}=number, {second}=-number))
+        ctx.after(timedelta(days=300), self.remind_0, id="first")
 
     @on.message
     def recall(self, ctx: Command) -> list[int]:
-        return [self.{first}, self.{second}, self.pairs[0].{first}, self.pairs[0].{second}]
+        kept = ctx.cancel("first")
+        ctx.after(timedelta(days=300), self.remind_0, id="first")
+        ctx.after(timedelta(days=300), self.remind_{depth}, id="of version {version}")
+        return [self.{first}, self.{second}, self.pairs[0].{first}, self.pairs[0].{second}, kept]
+"""
+_ALARM: Final = """
+    @on.alarm
+    def remind_{}(self, ctx: Command) -> None:
+        self.pairs.clear()
 """
 
 
@@ -60,7 +71,8 @@ def bundle_at(depth: int) -> bytes:
     first, second = LINE[depth]
     options = ["" if old == new else f", was={old!r}" for old, new in zip(LINE[max(depth - 1, 0)], LINE[depth], strict=True)]
     fields = "\n".join(f"    {name}: int = field.public(0{was})" for name, was in zip(LINE[depth], options, strict=True))
-    return from_source(_SOURCE.format(version=depth + 1, fields=fields, first=first, second=second)).encode()
+    source = _SOURCE.format(version=depth + 1, depth=depth, fields=fields, first=first, second=second)
+    return from_source(source + "".join(map(_ALARM.format, range(depth + 1)))).encode()
 
 
 class Renamer(Observer):
@@ -87,7 +99,7 @@ class Renamer(Observer):
         for deployments in range(1, STEPS + 1):
             if depth == top or (depth and deployments > 2 and self._source.random() < 0.7):
                 depth -= 1
-                await self._operate("rollback", space=SPACE, expected=deployments, returns=True)
+                await self._operate("rollback", space=SPACE, expected=deployments, returns=True, cancels=True)
                 self.world.marks["renames_rolled_back"] += 1
             else:
                 depth += 1
@@ -117,4 +129,5 @@ class Renamer(Observer):
             reply = await answer
             if reply.failure is None or reply.failure.reason == DocumentExists.reason:
                 return reply
+            check_served(f"{SPACE}/r{document}", reply.failure)
             await asyncio.sleep(0.05)

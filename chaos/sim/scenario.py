@@ -438,8 +438,9 @@ def draw(seed: int, story: MembershipPlan | None = None) -> Scenario:
         remains = WasmWorkload(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
         scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
-        scenario = replace(scenario, renames=streams.named("renames/whether").random() < RENAMES)
         scenario = replace(scenario, restamps=streams.named("restamps/whether").random() < RESTAMPS)
+        renames = streams.named("renames/whether").random() < RENAMES
+        scenario = replace(scenario, renames=renames and not scenario.restamps)  # cancelling needs a finished upgrade
         hides_fields = streams.named("hidden_fields/whether").random() < HIDES_FIELDS
         scenario = replace(scenario, hides_fields=hides_fields and not scenario.restamps)  # new code needs a finished upgrade
         if streams.named("help desk/whether").random() < help_desk.SHARE:
