@@ -72,8 +72,10 @@ class FieldValueScan(SpaceScan):
 
     def _note_upgrades(self, program: DocumentProgram, *, has_failed: bool) -> None:
         """Record the upgrades that a document may pass before it reaches the new code."""
-        if has_failed:  # a retry skips to the newest code
-            self._upgrades |= {(program.code_hash, code) for code in self._served if code != program.code_hash}
+        if has_failed:  # a retry skips deployments
+            later = self._timeline.codes_after(program.code_hash, None) if self._timeline.lists(program.code_hash) else []
+            shortcuts = {*self._served, *later} - {program.code_hash, _NEW_CODE}
+            self._upgrades |= {(program.code_hash, code) for code in shortcuts}
         pending = [program.code_hash]
         while pending:
             code = pending.pop()

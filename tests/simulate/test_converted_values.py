@@ -46,8 +46,8 @@ TO_EUROS = "// 100"
 def wallet(define: Define):
     """Returns a version of the class. hooks: the change that the hook for each version makes."""
 
-    def version(number, factor, hooks=None, *, name="balance", style=IN_PLACE, kind="int"):
-        was = "" if name == "balance" else ', was="balance"'
+    def version(number, factor, hooks=None, *, name="balance", style=IN_PLACE, kind="int", renames=True):
+        was = ', was="balance"' if renames and name != "balance" else ""
         source = WALLET.format(version=number, name=name, was=was, factor=factor, kind=kind)
         source += "".join(style.format(since=since, name=name, change=change) for since, change in (hooks or {}).items())
         return define(source).Wallet
@@ -129,3 +129,44 @@ def test_earlier_code_cannot_be_deployed_over_a_conversion(wallet):
         space.deploy(wallet(4, 1))
     space.deploy(wallet(4, 1, {3: TO_EUROS}))
     assert amounts(converted) == {7}
+
+
+FAILS = "* 100 + 0 // (self.{name} - 7)"
+"""Converts all wallets except those with 7 euros."""
+
+
+def stuck(wallet, name="balance"):
+    """Return a simulation and a visitor of a wallet whose upgrade to cents has failed."""
+    space = wallet(1, 1).simulate()
+    ann = space.visitor("ann@acme")
+    ann.pay_in(euros=7)
+    space.deploy(wallet(2, 100, {1: FAILS.format(name=name)}, name=name))
+    with pytest.raises(DocumentSuspended, match="its upgrade has failed"):
+        ann.pay_in(euros=1)
+    return space, ann
+
+
+def test_a_document_whose_upgrade_has_failed_skips_no_conversion(wallet):
+    space, ann = stuck(wallet)
+    space.deploy(wallet(3, 100))
+    with pytest.raises(DocumentSuspended, match="its upgrade has failed"):
+        ann.pay_in(euros=1)
+    space.deploy(wallet(4, 100, {1: TO_CENTS}))
+    assert amounts(ann) == {700}
+    assert space.replay().equal
+
+
+@pytest.mark.parametrize(("later", "style"), [({}, IN_PLACE), ({3: "* 2"}, IN_PLACE), ({3: "* 2"}, BY_RECORD)])
+def test_a_document_that_was_idle_during_the_fix_of_its_hook_passes_that_fix(wallet, later, style):
+    space, ann = stuck(wallet)
+    space.deploy(wallet(3, 100, {1: TO_CENTS}))
+    space.deploy(wallet(4, 100, later, style=style))
+    space.deploy(wallet(5, 100, {1: TO_CENTS, **later} if later else {}))
+    assert amounts(ann) == {1400 if later else 700}
+
+
+def test_a_document_whose_upgrade_has_failed_skips_no_rename(wallet):
+    space, ann = stuck(wallet, "cents")
+    space.deploy(wallet(3, 100, {1: TO_CENTS}, name="cents"))
+    space.deploy(wallet(4, 100, {1: TO_CENTS}, name="cents", renames=False))
+    assert amounts(ann, "cents") == {700}

@@ -117,6 +117,40 @@ def test_a_rollback_names_the_pending_calls_whose_arguments_have_changed(define:
     assert account.rollback().warnings == ("pending calls of pay_interest fail if the earlier code rejects their arguments",)
 
 
+PLAIN = GOOD.partition("    @on.alarm")[0]
+BOOKS = """    @on.message
+    def open(self, ctx: Command) -> None:
+        ctx.start(self.book)
+
+    async def book(self, ctx: Command) -> None:
+        await ctx.all({}, step="both")
+"""
+ASK = 'ctx.ask(Principal("{}", "acme"), 1, int, timedelta(hours=1))'
+
+
+def test_a_rollback_names_the_answers_that_the_earlier_code_could_not_undo(define: Define):
+    account = define(PLAIN).Account.simulate()
+    booking = PLAIN.replace("version=1", "version=2") + BOOKS.format(f"{ASK.format('hotel')}, {ASK.format('airline')}")
+    account.deploy(define(booking).Account)
+    ann, hotel = map(account.visitor, ("ann@acme", "hotel@acme"))
+    ann.open()
+    hotel.asks()[0].answer(5)
+
+    (warning,) = account.rollback().warnings
+    assert warning.startswith("documents that hold an answer to undo at book.both cannot revert")
+    with pytest.raises(InvalidBundle, match="would skip the hook for version 1"):
+        account.deploy(define(booking.replace("version=2", "version=3") + DOUBLES.format(1)).Account)
+
+
+def test_a_flow_without_asks_does_not_keep_a_document_from_code_without_them(define: Define):
+    account = define(PLAIN).Account.simulate()
+    sleeping = PLAIN.replace("version=1", "version=2") + BOOKS.format("ctx.sleep(timedelta(hours=1))")
+    account.deploy(define(sleeping).Account)
+    account.visitor("ann@acme").open()
+    assert account.rollback().warnings == ()
+    assert account.visitor("ann@acme").view()["balance"] == 1000
+
+
 PAID = NEXT.replace('OPEN = "open"', 'OPEN = "open"\n    PAID = "paid"')
 DOUBLES = """
     @on.upgrade(since={})

@@ -22,6 +22,8 @@ _READERS: Final = frozenset([*dir(str), "get", "items", "keys", "latest", "order
 """Methods that change no container."""
 
 _Method = ast.FunctionDef | ast.AsyncFunctionDef
+_Hook = tuple[int, Callable[..., Any], type[Record] | None]
+"""The version that a hook is for, its function, and the class that it returns, if any."""
 
 
 class Conversion(NamedTuple):
@@ -34,6 +36,14 @@ class Conversion(NamedTuple):
     field: str
 
 
+class Write(NamedTuple):
+    """A field that a hook for one version may write, by its name after the upgrade."""
+
+    since: int
+    field: str
+    by_record_hook: bool
+
+
 class _Opaque(Exception):
     """Raised if a hook lets code that is not examined reach the document."""
 
@@ -42,18 +52,26 @@ def find_conversions(before: Program, after: Program) -> set[Conversion]:
     """Return the conversions that an upgrade may apply to the fields that both programs have."""
     if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
         return set()
-    old = before.declaration
-    new = after.declaration
-    hooks: list[tuple[int, Callable[..., Any], type[Record] | None]] = [
-        (since, hook.function, None) for since, hook in new.upgrades.items() if since >= old.version
-    ]
-    hooks += [(since, hook, record) for (since, record), hook in new.record_upgrades.items() if since == old.version]
+    if not _hooks_between(before, after):
+        return set()
+    old_names = continued_fields(before.declaration, after.declaration)
+    return {Conversion(each.since, old_names[each.field]) for each in find_writes(before, after, set(old_names))}
+
+
+def find_writes(before: DocumentProgram, after: DocumentProgram, fields: set[str]) -> set[Write]:
+    """Return the writes to these fields of the new code that the hooks of an upgrade may make."""
+    hooks = _hooks_between(before, after)
     if not hooks:
         return set()
+    reader = _HookReader(after, fields)
+    return {Write(since, name, record is not None) for since, hook, record in hooks for name in reader.written_by(hook, record)}
 
-    old_names = continued_fields(old, new)
-    reader = _HookReader(after, set(old_names))
-    return {Conversion(since, old_names[name]) for since, hook, record in hooks for name in reader.written_by(hook, record)}
+
+def _hooks_between(before: DocumentProgram, after: DocumentProgram) -> list[_Hook]:
+    version = before.declaration.version
+    new = after.declaration
+    hooks: list[_Hook] = [(since, hook.function, None) for since, hook in new.upgrades.items() if since >= version]
+    return hooks + [(since, hook, record) for (since, record), hook in new.record_upgrades.items() if since == version]
 
 
 class _HookReader:

@@ -4,6 +4,7 @@ deployments.py       a space's deployments, and which code a document upgrades t
 routes.py            the versions between two codes, and the renames on that route
 rollbacks.py         predicts what a rollback drops, resets and cancels
 converted_values.py  keeps code from reading values that a hook has converted for other code
+shortcuts.py         whether a document may skip deployments after a failed upgrade
 differences.py       whether deployments change what a document does or exports
 link_filters.py      what the deployed code of their sources withholds from links
 unlisted_code.py     upgrades from code that a space does not list

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from cluster.documents.declaration.compatibility import Change
 from cluster.documents.deploy.checks.conversions import Conversion, find_conversions
-from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, members_lost, reject
+from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, members_lost, reject, undo_lost
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.shard.model.code.deployments import Space
@@ -68,7 +68,8 @@ def _may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
     for code in [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]:
         withdrawn = program(code)
         deployed = program(space.code_hash)
-        if members_lost(withdrawn, deployed) or (handlers_lost(withdrawn, deployed) and not space.cancels_work(code)):
+        blocking = undo_lost if space.cancels_work(code) else handlers_lost
+        if members_lost(withdrawn, deployed) or blocking(withdrawn, deployed):
             yield code
 
 

@@ -15,6 +15,7 @@ from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamag
 from cluster.foundation.sized_cache import SizedCache
 from cluster.shard.model.code.compilations import Compilations
 from cluster.shard.model.code.routes import Route
+from cluster.shard.model.code.shortcuts import can_skip
 from cluster.shard.storage.bundles import note_named
 from cluster.shard.storage.engine import Batch
 
@@ -28,7 +29,7 @@ LISTINGS_BYTES_MAX = 16 * 1024 * 1024
 FINGERPRINTS_MAX = 16_384
 """The number of bundles whose fingerprints are kept, so that comparing evicted programs does not recompile them."""
 ROUTES_MAX = 1_024
-"""The number of routes whose renames are kept, so that a rollback compares its codes once instead of once per document."""
+"""The number of routes whose renames and shortcuts are kept, so that codes are not compared once per document."""
 COMPARISONS_MAX = 1_024
 """The number of comparisons of access rules that are kept, and the number of link filters."""
 
@@ -55,6 +56,7 @@ class ProgramCache:
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
         self._renames: SizedCache[Route, Renames] = SizedCache(ROUTES_MAX, ROUTES_MAX)
+        self._shortcuts: SizedCache[Route, bool] = SizedCache(ROUTES_MAX, ROUTES_MAX)
         self._changed: SizedCache[tuple[bytes, bytes], frozenset[str]] = SizedCache(COMPARISONS_MAX, COMPARISONS_MAX)
         self.link_filters: SizedCache[tuple[str, bytes], tuple[object, LinkFilter | None]] = SizedCache(
             COMPARISONS_MAX, COMPARISONS_MAX
@@ -145,6 +147,16 @@ class ProgramCache:
             renames = route.renames(self.get)
             self._renames.put(route, renames, 1)
         return renames
+
+    def can_skip(self, route: Route) -> bool:
+        """Whether a document may take a route in a single upgrade. Raises the errors of `get`."""
+        if len(route.forward) <= 2:
+            return True  # its deployment or rollback has checked this step
+        allowed = self._shortcuts.get(route)
+        if allowed is None:
+            allowed = can_skip(self.get(route.back[0]), [self.get(code) for code in route.forward])
+            self._shortcuts.put(route, allowed, 1)
+        return allowed
 
     def static_paths(self, code_hash: bytes) -> frozenset[str]:
         """Return the URL paths of a bundle's static files without compiling it. There are none if it is not on this node."""

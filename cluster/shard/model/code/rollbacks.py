@@ -21,6 +21,7 @@ from cluster.documents.deploy.version_check import (
     handlers_lost,
     members_lost,
     policies_withdrawn,
+    undo_lost,
 )
 from cluster.documents.runtime import Renames
 from cluster.documents.state.conversion import moved_fields
@@ -137,6 +138,9 @@ class Rollback:
         cancelled = lost if self._is_eased and not keeps_pending else ()
         if lost and not cancelled:
             broken.append(_STUCK.format(f"wait for {' or '.join(lost)}"))
+        holding = {name for code in self._reverting for name in undo_lost(program(code), target) if name in cancelled}
+        if holding:
+            broken.append(_STUCK.format(f"hold an answer to undo at {' or '.join(sorted(holding))}"))
         broken += [_MISFITS.format(name) for name in sorted(self._changed & pending)]
         return RollbackEffects(self._returns, *map(_distinct, (dropped, reset, widened, broken, cancelled)))
 
