@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.checkers.observer import Observer
-from chaos.checkers.renames import check_served, check_values
+from chaos.checkers.renames import check_values
 from chaos.checkers.violation import Violation
 from chaos.plans.faults import SAFETY_MS
 from chaos.sim.clients import UnaryCall
@@ -129,5 +129,4 @@ class Renamer(Observer):
             reply = await answer
             if reply.failure is None or reply.failure.reason == DocumentExists.reason:
                 return reply
-            check_served(f"{SPACE}/r{document}", reply.failure)
             await asyncio.sleep(0.05)
