@@ -3880,7 +3880,7 @@ class RollbackSpaceRequest(_message.Message):
     keep_audience: _builtins.bool
     """Ignored: no audience grows unless `consent` accepts that."""
     as_stored: _builtins.bool
-    """Whether to roll back even to code that is suspended, as an import must."""
+    """Whether to roll back as an import must: even to code that is suspended, and for pending work that has yet to arrive."""
     consent: _builtins.str
     """The digest of the plan that the caller accepts. See GetPlan."""
     keep_pending: _builtins.bool
@@ -4739,6 +4739,7 @@ class Deployment(_message.Message):
     PLAN_FIELD_NUMBER: _builtins.int
     WITHDRAWN_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
+    CANCELS_PENDING_FIELD_NUMBER: _builtins.int
     code_hash: _builtins.bytes
     """The hash of the deployed bundle."""
     version: _builtins.int
@@ -4751,6 +4752,8 @@ class Deployment(_message.Message):
     """Whether the deployment was rolled back."""
     batch: _builtins.str
     """The `batch` of the request, if any."""
+    cancels_pending: _builtins.bool
+    """Whether the deployment is a rollback that cancels the pending work that its code lacks."""
     @_builtins.property
     def plan(self) -> Global___DeploymentPlan:
         """The documents that receive the deployment."""
@@ -4765,10 +4768,11 @@ class Deployment(_message.Message):
         plan: Global___DeploymentPlan | None = ...,
         withdrawn: _builtins.bool = ...,
         batch: _builtins.str = ...,
+        cancels_pending: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "code_hash", b"code_hash", "deployed_at_ms", b"deployed_at_ms", "deployed_by", b"deployed_by", "plan", b"plan", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "cancels_pending", b"cancels_pending", "code_hash", b"code_hash", "deployed_at_ms", b"deployed_at_ms", "deployed_by", b"deployed_by", "plan", b"plan", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,7 +22,7 @@ from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.tools.transfer.text_input import bad_input, lines_of
 
 FORMAT: Final = 2
-"""The version of new exports. Version 1 differs only in that it has no deleted documents or failed commands."""
+"""The version of new exports. Version 1 lacks only deleted documents, failed commands and `cancels_pending`."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024
 """The files of one document are buffered in memory up to this size, and in a temporary file beyond it."""
 
@@ -98,6 +98,7 @@ class Deployment(Struct, frozen=True, omit_defaults=True):
     prefix: str = ""
     percent: Annotated[int, Meta(ge=0, le=100)] = 100
     withdrawn: bool = False
+    cancels_pending: bool = False
 
 
 class Space(Record, frozen=True, tag="space"):

@@ -33,6 +33,15 @@ DOUBLES = """
         for item in self.items.values():
             item.a *= 2
 """
+REMINDS = """
+    @on.message
+    def remind(self, ctx: Command) -> None:
+        ctx.after(timedelta(days=1), self.ring)
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        self.a = "rang"
+"""
 
 
 def code(version, fields):
@@ -167,6 +176,22 @@ async def check_converted_values_stay_converted(space):
         await space.node.member.admin("DeploySpace", space=space.name, files=files, plan={"percent": 1})
 
 
+async def check_an_export_carries_the_cancellation(space):
+    await space.deploy("a")
+    await space.fill("1")
+    (space.node.folder / "notes.py").write_text("from datetime import timedelta" + code(2, "a") + REMINDS)
+    await space.node.json(f"space deploy {space.name} notes.py")
+    await space.node.json(f"doc send {space.name}/one remind")
+    assert (await space.node.json(f"space rollback {space.name} --force --cancel-pending"))["work_cancelled"] == ["ring"]
+
+    copy = Space(space.node, "copy")
+    await space.node.json(f"space export {space.name} notes.jsonl")
+    await space.node.json(f"space import {copy.name} notes.jsonl")
+    assert await copy.values() == {"a": "1a"}
+    shown = await space.node.json(f"space show {copy.name}")
+    assert [each["documents_in_memory"] for each in shown["versions"]] == [0, 0, 1]
+
+
 async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp_path):
     async with operated_node(tmp_path) as node:
         await check_dropped_fields_return(Space(node, "dropped"))
@@ -176,3 +201,4 @@ async def test_after_the_upgrade_is_finished_a_rollback_keeps_renamed_fields(tmp
         await check_documents_outside_the_plan(Space(node, "planned"))
         await check_withdrawn_code_is_compared(Space(node, "hidden"))
         await check_converted_values_stay_converted(Space(node, "converted"))
+        await check_an_export_carries_the_cancellation(Space(node, "cancelled"))

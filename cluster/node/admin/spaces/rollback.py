@@ -32,7 +32,7 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
             f"to earlier code, deploy its source with version {space.version_max + 1}"
         )
 
-    found = await _predict(context, space, keeps_pending=bool(request.get("keep_pending")))
+    found = await _predict(context, space, request)
     broken = await _broken_elsewhere(context, newest, target, request)
     effects = _effects(space.name, found, broken)
     effects += effects_of(EffectKind.EXPIRY, expiry_shortened(space.name, newest, target))
@@ -53,13 +53,15 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
     return Prepared(plan_of(context, "RollbackSpace", message, effects), execute)
 
 
-async def _predict(context: AdminContext, space: Space, *, keeps_pending: bool) -> RollbackEffects:
+async def _predict(context: AdminContext, space: Space, request: Row) -> RollbackEffects:
     """Return the effects on the space's documents. An unavailable shard counts as having all kinds of pending work."""
     is_eased = RULES[context.core.metadata.log_version].eases_rollbacks
     rollback = await context.code.run_long(lambda: Rollback(space, context.core.programs.get, is_eased=is_eased))
     pending = rollback.handlers_at_risk
-    with suppress(ClusterError):
-        pending = await searches.find_pending(context, space.name, pending)
+    if not request.get("as_stored"):  # the documents of an import arrive afterward
+        with suppress(ClusterError):
+            pending = await searches.find_pending(context, space.name, pending)
+    keeps_pending = bool(request.get("keep_pending"))
     return await context.code.run_long(lambda: rollback.effects(pending, keeps_pending=keeps_pending))
 
 
