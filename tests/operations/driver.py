@@ -142,6 +142,8 @@ class Driver:
 
     async def roll_back(self) -> None:
         withdrawn = self._version
+        if withdrawn.converted and self._renames_after(withdrawn):
+            return  # the fix would need a hook for each later version, which the author does not write
         if withdrawn.parent is not None and LEFT_BEHIND in await self._change_code(withdrawn.parent, f"space rollback {SPACE}"):
             assert withdrawn.converted, "only a conversion keeps documents from reverting"
             await self._continue_from(withdrawn)
@@ -303,6 +305,14 @@ class Driver:
     @property
     def _version(self) -> Version:
         return self._timeline[-1]
+
+    def _renames_after(self, version: Version) -> bool:
+        """Whether a successor of this version was deployed, and it or this version renames a field."""
+        line = {version}
+        for each in self._timeline:
+            if each.parent in line:
+                line.add(each)
+        return len(line) > 1 and any(each.was for each in line)
 
     def _interrupted_since(self, state: State) -> set[Field]:
         """Return the fields of a state that a later version has lacked or narrowed."""

@@ -38,6 +38,13 @@ BY_RECORD = """
     def coin_{since}(self, ctx: Command, before: Before) -> Coin:
         return Coin(before.worth {change})
 """
+SWAPS_BACK = """
+    @on.upgrade(since=3)
+    def swap_back(self, ctx: Command, before: Before) -> None:
+        if self.balance == 0:
+            self.balance = before.debt
+            self.debt = before.balance
+"""
 TO_CENTS = "* 100"
 TO_EUROS = "// 100"
 
@@ -170,3 +177,24 @@ def test_a_document_whose_upgrade_has_failed_skips_no_rename(wallet):
     space.deploy(wallet(3, 100, {1: TO_CENTS}, name="cents"))
     space.deploy(wallet(4, 100, {1: TO_CENTS}, name="cents", renames=False))
     assert amounts(ann, "cents") == {700}
+
+
+def test_a_document_that_skips_a_rollback_does_not_keep_swapped_names(define: Define):
+    def version(number, *, swaps=False, hooks=""):
+        source = WALLET.format(version=number, name="balance", was=', was="debt"' * swaps, factor=1, kind="int")
+        debt = f"    debt: int = field.public(0{', was=' + repr('balance') if swaps else ''})\n"
+        return define(source.replace("    coins:", f"{debt}    coins:") + hooks).Wallet
+
+    to_cents = IN_PLACE.format(since=1, name="balance", change=TO_CENTS)
+    space = version(1).simulate()
+    ann = space.visitor("ann@acme")
+    ann.pay_in(euros=7)
+    space.deploy(version(2, hooks=to_cents))
+    space.deploy(version(3, swaps=True))
+    assert ann.view()["debt"] == 700
+    assert [space.rollback().returns for _ in range(2)] == [True, False]
+
+    with pytest.raises(InvalidBundle, match="documents that have kept version 3 would get balance from another field"):
+        space.deploy(version(4, hooks=to_cents))
+    space.deploy(version(4, hooks=to_cents + SWAPS_BACK))
+    assert ann.view()["balance"] == 700

@@ -12,6 +12,7 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 
 from cluster.documents.declaration.compatibility import Change
+from cluster.documents.declaration.renames import continued_fields
 from cluster.documents.deploy.checks.conversions import Conversion, find_conversions
 from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, members_lost, reject, undo_lost
 from cluster.documents.execution.program import DocumentProgram
@@ -38,6 +39,9 @@ def check_conversions(space: Space, after: Program, program: ProgramOf) -> None:
     changes = list(_restored_source(space, after, program))
     for code in dict.fromkeys([*space.predecessors(after.code_hash), *_may_be_stuck(space, program)]):
         changes += find_mismatches(route_between(codes, code, end).back[::-1], after, program)
+    if not space.lists(after.code_hash):
+        for code in space.predecessors(after.code_hash):
+            changes += _confused_fields(route_between(codes, code, end).back[::-1], after, program)
     reject(changes, after)
 
 
@@ -60,6 +64,29 @@ def find_mismatches(line: Sequence[bytes], after: DocumentProgram, program: Prog
         ignored = settled.union(fields_dropped(before, after))
         yield from [_lacks(each, own) for each in sorted(had - expected) if each.field not in ignored]
         yield from [_skips(each, own) for each in sorted(expected - had) if each.field not in ignored]
+
+
+def _confused_fields(line: Sequence[bytes], after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
+    """Yield the fields that would get another field's value, because the renames of withdrawn code are not undone.
+
+    line: see `find_mismatches`.
+    """
+    passed = [each.declaration for each in map(program, line) if isinstance(each, DocumentProgram)]
+    if len(passed) < 2:
+        return
+    new = after.declaration
+    own = passed[-1].version
+    if own in new.upgrades or any(since == own for since, _ in new.record_upgrades):
+        return
+
+    sources = continued_fields(passed[-1], new)
+    for before, following in reversed(list(itertools.pairwise(passed))):
+        old_names = continued_fields(before, following)
+        sources = {name: old_names[source] for name, source in sources.items() if source in old_names}
+    for name, source in continued_fields(passed[0], new).items():
+        if sources.get(name, source) != source:
+            reason = f"documents that have kept version {own} would get {name} from another field"
+            yield Change(name, "upgrade", reason, f"write a hook: @on.upgrade(since={own})")
 
 
 def _may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
