@@ -26,6 +26,7 @@ failed_work.py        the failed alarms, asks and messages that `ctx.due` and `c
 meter.py              the execution budget of the running command
 truth.py              fails a truth test whose result cannot depend on the value
 fibers.py             lets long work on one document pause, and resume in a later turn
+paused_work.py        owns all paused work of a node
 pause_marks.py        marks the functions below which a fiber may pause
 discarded.py          frees large states in portions
 seeds.py              separates a command's random values from its IDs

@@ -48,7 +48,7 @@ runtime:Call.size_bytes
 """Functions that publish only complete values, which do not depend on who computed them, or that never reach a pause point."""
 OBJECTS = """
 fibers:FIBERS local_time.zones:NO_ZONES meter:METER quarantine:QUARANTINE source:_BRANCHES discarded:DISCARDED
-state.patches.trace:_UNTOUCHED declaration.scopes:CLOSED deploy.ineffective.inference:NONE
+state.patches.trace:_UNTOUCHED declaration.scopes:CLOSED deploy.ineffective.inference:NONE paused_work:PAUSED_WORK
 """
 """Module-level objects that change. The meter is saved with each fiber, and the others have no pause point in a change."""
 

@@ -5,6 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.documents.fibers import FIBERS
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.errors import ApplyHalted
 from cluster.foundation.session.operations import Kind
 from cluster.shard import preemption
@@ -122,6 +124,16 @@ def test_a_run_that_is_finished_at_once_serves_its_viewers(cluster, replica):
     cluster.holding = set()
     finish_runs(replica, turn := ReadyBuilder())
     assert [delta.index for deltas in turn.deltas.values() for delta in deltas] == [3]
+
+
+def test_a_run_that_is_finished_at_once_knows_that_others_stand_still(cluster, replica, monkeypatch):
+    seen = []
+    resume = FIBERS.resume
+    monkeypatch.setattr(FIBERS, "resume", lambda *given: seen.append(PAUSED_WORK.stands_still) or resume(*given))
+    apply(replica)
+    cluster.holding = set()
+    finish_runs(replica, ReadyBuilder())
+    assert (seen, PAUSED_WORK.stands_still) == ([False, True], False)
 
 
 def test_apply_rests_at_an_entry_that_concerns_all_documents_until_the_run_ends(cluster, replica, monkeypatch):

@@ -2,6 +2,8 @@
 
 A thread runs only guest code. The fiber serves its reads, so documents and the meter stay on the node's thread. Nothing can
 interrupt a guest, so a cancelled call continues until its next read or the end of its fuel.
+
+A thread is only as fast as the fiber that serves it. While other fibers stand still, a call therefore waits for no thread.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from typing import Final
 
 from cluster.documents.fibers import FIBERS
 from cluster.documents.meter import Fault, pause_point
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.documents.wasm.guest import CallOutcome, ReadState, Unreadable
 from cluster.documents.wasm.long_calls import LONG_CALLS, Call, repeat_here
 from cluster.foundation.frozen_heap import drop_frames
@@ -39,13 +42,17 @@ class _Exchange:
         self.call = call
         self.cpu_s = 0.0
         self.waited_s = 0.0
-        self.is_cancelled = False
+        self._taken = threading.Lock()
         self.to_fiber: SimpleQueue[tuple[str, str] | CallOutcome | BaseException] = SimpleQueue()
         self.to_thread: SimpleQueue[tuple[bytes, int] | BaseException] = SimpleQueue()
 
+    def take(self) -> bool:
+        """Return whether the caller is the first to take the call, and so decides whether and where it runs."""
+        return self._taken.acquire(blocking=False)
+
     def run(self) -> None:
         try:
-            if not self.is_cancelled:
+            if self.take():
                 began_s = time.thread_time()
                 outcome = self.call(self._read)
                 self.cpu_s = time.thread_time() - began_s
@@ -54,11 +61,13 @@ class _Exchange:
             drop_frames(error)
             self.to_fiber.put(error)
 
-    def receive(self) -> tuple[str, str] | CallOutcome | BaseException:
-        """Return the thread's next message. Raises Empty after `WAIT_S`."""
+    def receive(self) -> tuple[str, str] | CallOutcome | BaseException | None:
+        """Return the thread's next message, or None after `WAIT_S`."""
         began_s = time.monotonic()
         try:
             return self.to_fiber.get(timeout=WAIT_S)
+        except Empty:
+            return None
         finally:
             self.waited_s += time.monotonic() - began_s
 
@@ -94,7 +103,7 @@ class WasmThreads:
             self._waiting.put(exchange)
             return self._serve(exchange, read)
         finally:
-            exchange.is_cancelled = True
+            exchange.take()
             exchange.to_thread.put(Fault("the call was cancelled"))
 
     def stop(self) -> None:
@@ -109,9 +118,10 @@ class WasmThreads:
     def _serve(self, exchange: _Exchange, read: ReadState) -> CallOutcome:
         while True:
             pause_point()
-            try:
-                message = exchange.receive()
-            except Empty:
+            message = exchange.receive()
+            if message is None:
+                if PAUSED_WORK.stands_still and exchange.take():
+                    return repeat_here(exchange.call, read)
                 self._pause()
                 continue
             if isinstance(message, CallOutcome):

@@ -9,12 +9,13 @@ used if its viewer has lost a verdict meanwhile.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from cluster.documents.fibers import FIBERS, Paused, pausable
 from cluster.documents.meter import METER
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.errors import ClusterError
 from cluster.errors.not_ready import DocumentBusy
 from cluster.ids import Principal
@@ -47,11 +48,10 @@ def read_only(function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
 class PausedReads:
     """The fibers of one shard's reads. Without a replica, nothing pauses."""
 
-    __slots__ = ("_finished", "_is_prevented", "replica")
+    __slots__ = ("_finished", "replica")
 
     def __init__(self) -> None:
         self.replica: ShardReplica | None = None
-        self._is_prevented = False
         self._finished: BusyRead | None = None
         """The read whose task is being called, until the task has taken its result."""
 
@@ -63,7 +63,7 @@ class PausedReads:
             return cast(T, finished.fiber.outcome())
 
         replica = self.replica
-        if replica is None or not FIBERS.enabled or self._is_prevented or not _may_pause(replica, live):
+        if replica is None or not FIBERS.enabled or PAUSED_WORK.is_finishing or not _may_pause(replica, live):
             return function(*arguments)
 
         scheduler = replica.services.scheduler
@@ -106,15 +106,6 @@ class PausedReads:
             self._finished = None
         with suppress(ClusterError):  # if the result was not taken, its viewer has left or repeats the work
             busy.fiber.outcome()
-
-    @contextmanager
-    def prevent_pauses(self) -> Iterator[None]:
-        """Let no further read pause within the block."""
-        self._is_prevented = True
-        try:
-            yield
-        finally:
-            self._is_prevented = False
 
 
 def _may_pause(replica: ShardReplica, live: LiveDocument) -> bool:

@@ -7,10 +7,12 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.documents.fibers import FIBERS
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.documents.wasm.guest import CallOutcome, read_nothing
 from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
 from cluster.node.watchdogs import wasm_threads
 from cluster.node.watchdogs.wasm_threads import WasmThreads
+from tests.documents.pauses import paused, pausing
 from tests.listening import TIMEOUT_S
 
 
@@ -69,6 +71,37 @@ def test_a_call_that_is_cancelled_while_it_waits_for_a_thread_never_runs(pool):
     released.set()
     LONG_CALLS.repeat(name_thread, read_nothing)
     assert ran == []
+
+
+def test_a_run_can_be_finished_while_all_threads_wait_for_other_fibers(pool):
+    began = threading.Event()
+    pauses = iter(range(100))
+
+    def occupy(read):
+        began.set()
+        return CallOutcome(read("field", "key")[0])
+
+    def pause():
+        assert next(pauses, None) is not None, "the run waits for a fiber that stands still"
+        FIBERS.pause()
+
+    def read_later(field, key):
+        FIBERS.pause()
+        return b"value", 0
+
+    pool.pause = pause
+    with pausing(lambda: False):
+        first = paused(LONG_CALLS.repeat, occupy, read_later)
+        assert began.wait(TIMEOUT_S)
+        second = paused(LONG_CALLS.repeat, name_thread, read_nothing)
+        assert not FIBERS.resume(second, 3), "it waits for the thread as long as the first gets time slices too"
+        with PAUSED_WORK.finishing():
+            assert FIBERS.resume(second, 100)
+            assert second.outcome() == CallOutcome(threading.current_thread().name.encode())
+            pool.pause = FIBERS.pause
+            while not FIBERS.resume(first):
+                pass
+        assert first.outcome() == CallOutcome(b"value")
 
 
 def test_an_idle_thread_keeps_no_program_alive(pool):

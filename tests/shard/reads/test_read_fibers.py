@@ -4,6 +4,7 @@ import pytest
 
 from cluster.documents.fibers import FIBERS
 from cluster.documents.meter import METER
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.ids import Principal
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.ready import ReadyBuilder
@@ -53,7 +54,7 @@ class Reads:
         """End a paused read, and return the results of a task that repeats it this many times."""
 
         def repeat(name, turn):
-            with self.paused.prevent_pauses():
+            with PAUSED_WORK.finishing():
                 results.extend(self.run() for _ in range(calls))
             return False
 
@@ -100,7 +101,7 @@ def test_a_result_is_used_once_and_not_after_its_viewer_has_lost_a_verdict(reads
 def test_a_result_that_its_task_does_not_take_is_dropped(reads):
     busy = reads.pause()
     reads.finish(busy)
-    with reads.paused.prevent_pauses():
+    with PAUSED_WORK.finishing():
         assert (busy.fiber.result, reads.run()) == (None, 2)
 
 
@@ -111,8 +112,8 @@ def test_the_failures_of_a_paused_read_are_reported_for_its_viewer(reads, monkey
     assert reported == [(reads.live, ANN)]
 
 
-def test_reads_pause_again_after_a_block_that_prevents_it(reads):
-    with reads.paused.prevent_pauses():
+def test_reads_pause_again_after_the_node_has_finished_some_runs(reads):
+    with PAUSED_WORK.finishing():
         assert reads.run() == 1
     assert reads.pause().spent_ms == 2
 
@@ -133,7 +134,7 @@ def test_a_round_that_has_begun_is_deferred_when_a_read_of_its_document_pauses(r
     monkeypatch.setattr("cluster.shard.reads.fanout.VIEWERS_AT_ONCE", 1)
     fanout = reads.replica.fanout
     for watch in range(2):
-        with reads.paused.prevent_pauses():
+        with PAUSED_WORK.finishing():
             fanout.open(reads.live, NEAR, watch, ANN, None, 0, ReadyBuilder())
     fanout.note_change(reads.live)
     fanout.flush(ReadyBuilder(), lambda: True)
