@@ -9,7 +9,7 @@ from cluster.documents.deploy import bundle
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL, encode_claims
 from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
-from cluster.shard.archive.erasure_markers import hash_of
+from cluster.shard.model.purge_summary import hash_of
 from cluster.shard.storage.files import PART_BYTES
 from tests.erasure.words import Word
 

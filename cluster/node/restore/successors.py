@@ -16,7 +16,7 @@ from cluster.errors import ClusterError
 from cluster.ids import SYSTEM_SHARD
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
 from cluster.node.restore.catalog.fallback import exclude_damaged
-from cluster.node.restore.catalog.source import Base, RestoreSource
+from cluster.node.restore.catalog.source import Base, RestoreSource, SourceMissing
 from cluster.node.restore.planning.later_metadata import BEGINNING, metadata_after
 from cluster.node.restore.planning.metadata import replay_metadata
 from cluster.node.restore.restore import Plan
@@ -74,7 +74,10 @@ def _find_restore(archive: Archive) -> Recovery | None:
     if base is None:
         return None
     end = archive.read(base.end, lambda _, body: decode_end(body, archive.cluster, base))
-    system = replay_metadata(archive, RestoreSource(Base(base, end), [], end.lineage, end.through))
+    try:
+        system = replay_metadata(archive, RestoreSource(Base(base, end), [], end.lineage, end.through))
+    except SourceMissing:  # the base precedes the shard map, which a restored cluster has from the start
+        return None
     return next(filter(restored_from, reversed(system.metadata.recoveries)), None)
 
 

@@ -7,14 +7,13 @@ with the cluster id, which a reader can match only if it already knows the name.
 from __future__ import annotations
 
 import re
-from hashlib import blake2b
 from typing import NamedTuple
 
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.shard.archive.names import ERASED
 from cluster.shard.archive.objects import seal, unseal
+from cluster.shard.model.purge_summary import hash_of
 
-HASH_BYTES = 16
 _NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
 
 
@@ -41,11 +40,6 @@ def parse_erased_name(name: str) -> ErasureMarkerName | None:
         if found is None
         else ErasureMarkerName(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), int(found[4]))
     )
-
-
-def hash_of(cluster: str, document: DocumentId) -> bytes:
-    """Return the keyed hash that identifies a document in the archive."""
-    return blake2b(str(document).encode(), key=cluster.encode(), digest_size=HASH_BYTES).digest()
 
 
 def encode_erased(cluster: str, document: DocumentId) -> bytes:

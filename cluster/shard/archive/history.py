@@ -17,9 +17,9 @@ import msgspec
 
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, NodeId
-from cluster.shard.archive.erasure_markers import HASH_BYTES, hash_of
 from cluster.shard.archive.names import HISTORY
 from cluster.shard.archive.objects import check_identity, seal, unseal
+from cluster.shard.model.purge_summary import HASH_BYTES, hash_of
 
 HistoryPosition = tuple[int, int]
 """The epoch and index of a command."""

@@ -1,7 +1,8 @@
 """The summary that a shard keeps of its purged documents, in place of their tombstones (`cluster.shard.apply.purges`).
 
 Any key without a checkpoint may have been purged, so every new document of a space starts from the space's floor. An erased
-document also leaves a marker, a hash of its name, by which the leader recognizes an attempt to create it again.
+document also leaves a marker, a hash of its name, by which the leader recognizes an attempt to create it again. A restore knows
+the documents that it omits only by their hashes in the archive, so it makes their markers from those.
 
 Invariant: a command's outcome depends only on the floor in its own entry, never on the replica's stored floors. Those can be
 ahead of the log after a snapshot or a restart.
@@ -9,7 +10,7 @@ ahead of the log after a snapshot or a restart.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from hashlib import blake2b
 from typing import Final
 
@@ -17,12 +18,15 @@ from msgspec import Struct
 
 from cluster.ids import DocumentId
 
+HASH_BYTES: Final = 16
 MARKER_BYTES: Final = 8
 MARKERS_MAX: Final = 16_384
 """How many markers a shard keeps for each space. Every purge rewrites them, so they are limited to the newest."""
 
 Markers = dict[str, bytes]
-"""The concatenated markers of each space, oldest first."""
+"""The concatenated markers of each space, oldest first. The key of those that come from an archive names its cluster."""
+_ARCHIVE: Final = "@"
+"""The prefix of such a key. No space begins with it."""
 
 
 class PurgeBounds(Struct, frozen=True, array_like=True):
@@ -63,6 +67,20 @@ def marker_of(document: DocumentId) -> bytes:
     return blake2b(name, digest_size=MARKER_BYTES, person=b"erased").digest()
 
 
+def hash_of(cluster: str, document: DocumentId) -> bytes:
+    """Return the keyed hash that identifies a document in the archive."""
+    return blake2b(str(document).encode(), key=cluster.encode(), digest_size=HASH_BYTES).digest()
+
+
+def archived_markers(hashes: Mapping[str, Set[bytes]]) -> Markers:
+    """Return the markers of the documents that have these hashes in the archives of these clusters."""
+    return {
+        _ARCHIVE + cluster: b"".join(hashed[:MARKER_BYTES] for hashed in sorted(each))
+        for cluster, each in hashes.items()
+        if each
+    }
+
+
 def merge_markers(markers: Markers, later: Markers) -> Markers:
     """Return the newest markers of both arguments."""
     merged = dict(markers)
@@ -89,11 +107,16 @@ class PurgeRecord(Struct, frozen=True, array_like=True):
 
     def was_erased(self, document: DocumentId) -> bool:
         """Return whether a document has a marker. A match across two markers is as unlikely as a collision."""
-        return document.space in self.erased and marker_of(document) in self.erased[document.space]
+        if document.space in self.erased and marker_of(document) in self.erased[document.space]:
+            return True
+        return any(hash_of(key.removeprefix(_ARCHIVE), document)[:MARKER_BYTES] in self.erased[key] for key in self._archives())
 
     def may_have_forgotten(self, space: str) -> bool:
         """Return whether newer markers may have displaced some of a space."""
-        return len(self.erased.get(space, b"")) >= MARKERS_MAX * MARKER_BYTES
+        return any(len(self.erased.get(key, b"")) >= MARKERS_MAX * MARKER_BYTES for key in (space, *self._archives()))
+
+    def _archives(self) -> list[str]:
+        return [key for key in self.erased if key.startswith(_ARCHIVE)]
 
 
 NOTHING_PURGED: Final = PurgeRecord()

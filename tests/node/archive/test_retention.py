@@ -26,7 +26,6 @@ from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.verify import verify
 from cluster.raft.lineage import UNFORKED
 from cluster.shard.archive.bases import decode_end, encode_end
-from cluster.shard.archive.erasure_markers import hash_of
 from cluster.shard.archive.files import FileName
 from cluster.shard.archive.hints import FileReuseHint
 from cluster.shard.archive.history import HistoryName, encode_history
@@ -49,6 +48,7 @@ from cluster.shard.archive.names import (
 from cluster.shard.archive.objects import unseal
 from cluster.shard.archive.packs import Pack, encode_pack
 from cluster.shard.model.document import DocumentCheckpoint
+from cluster.shard.model.purge_summary import hash_of
 from cluster.tools.local.ports import choose_ports
 from tests.node.core.archiving.large_files import archived, hung
 from tests.node.core.archiving.store import Store, add, ask, leader_of, shard_of, started

@@ -1,7 +1,7 @@
 """Restores random histories of grants and removals to random times, and then does the same with the restored cluster.
 
 The model is the set of permissions that the running cluster had after each change. A restored cluster must have exactly those
-that held without interruption from its target time to the end of the archive.
+that held without interruption from its target time to the end of the archive. It must also remember every erased key.
 """
 
 import base64
@@ -11,8 +11,11 @@ from itertools import product
 import pytest
 
 from cluster.foundation.access import Role
+from cluster.foundation.session.operations import Kind
+from cluster.node.admin.spaces.removals import status_in
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
+from cluster.shard.reads.export_pages import Status
 from tests.node.core.archiving.store import Store
 from tests.node.core.tally import BUNDLE
 from tests.node.core.world import tallies
@@ -136,3 +139,36 @@ def test_a_restore_allows_exactly_what_was_allowed_ever_since(seed):
         client.deploy(space, BUNDLE)
     for _ in range(2):
         world = change_and_restore(source, world, core)
+
+
+def erased_among(world, keys):
+    """Return the keys that an import would recreate only with consent."""
+    client = world.client()
+    requests = [client.operation(Kind.EXPORT, key) for key in keys]
+    for each in requests:
+        each.wants_status = 1
+    client.submit_all(*requests)
+    return {each.key for each in requests if status_in(client.reply_to(each.id).payload).status is Status.ERASED}
+
+
+@pytest.mark.parametrize("seed", share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI))
+def test_a_key_stays_erased_after_restores_to_any_time(seed):
+    source = random.Random(seed)
+    archive = ArchiveConfig(every_ms=100, base_commands=source.choice([3, 1_000]))
+    core = CoreConfig(archive=archive, tombstones_kept_ms=source.choice([100, 1_000_000]))
+    world, _ = tallies(nodes=1, shards=2, core=core, cluster_id=b"first")
+    keys, erased = ["unused"], set()
+    for cluster in ("second", "third"):
+        store, client, times_ms = Store(world), world.client(), []
+        store.run(1_500)
+        for number in range(6):
+            times_ms.append(world.wall_ms - 10)
+            keys.append(key := f"{cluster}-{number}")
+            assert client.insist(Kind.CREATE, key).failure is None
+            store.run(200)
+            if number == 5 or source.random() < 0.5:
+                erased.add(victim := source.choice([each for each in keys if each.startswith(cluster) and each not in erased]))
+                assert client.insist(Kind.ERASE, victim, "", {"reason": "on request"}).failure is None
+            store.run(300)
+        world = restored(store, at_ms=source.choice(times_ms), core=core, cluster_id=cluster.encode())
+        assert erased_among(world, keys) == erased

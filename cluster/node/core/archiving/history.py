@@ -18,12 +18,12 @@ from typing import Final
 
 from cluster.ids import DocumentId, NodeId
 from cluster.node.core.archiving.uploads import Uploads
-from cluster.shard.archive.erasure_markers import hash_of
 from cluster.shard.archive.history import HistoryName, HistoryPosition, encode_history
 from cluster.shard.archive.names import day_of
 from cluster.shard.archive.objects import Upload
 from cluster.shard.model.entries import CommandKind, decode_row, row_time_ms
 from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.purge_summary import hash_of
 from cluster.shard.storage.history import HistoryStore, StoredCommands
 
 OBJECT_BYTES: Final = 256 * 1024

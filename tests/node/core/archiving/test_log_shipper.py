@@ -7,11 +7,12 @@ import pytest
 from cluster.documents.runtime import ERASE_CHANNEL
 from cluster.ids import DocumentId
 from cluster.node.core.archiving.logs import LogShipper
-from cluster.shard.archive.erasure_markers import ErasureMarkerName, decode_erased, hash_of
+from cluster.shard.archive.erasure_markers import ErasureMarkerName, decode_erased
 from cluster.shard.archive.hints import IsolationHint
 from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import DAY_MS, ERASED, HINTS, LOGS, log_name
 from cluster.shard.model.entries import CommandKind, Isolation, with_isolations
+from cluster.shard.model.purge_summary import hash_of
 from tests.node.core.archiving.stub_node import CLUSTER, SPLIT, START_MS, Node, find_key, make_command, make_entry, make_row
 from tests.seeds import chance
 

@@ -5,16 +5,22 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind
+from cluster.ids import DocumentId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.apply.forks import ForkOrder
+from cluster.shard.archive.names import LOGS
+from cluster.shard.recovery.plan import Origin
 from cluster.shard.system import deciders
 from tests.documents.conftest import loaded
 from tests.node.core.alarm_cluster import AnyLoader, authored
 from tests.node.core.archiving.store import Store
+from tests.node.core.recoveries import recover
+from tests.node.core.replicas.losses import lose
 from tests.node.core.roles.help_desk import code_of, reason_of
 from tests.node.core.roles.teams import ROLE, TEAM
 from tests.node.core.tally import session_id
+from tests.node.core.world import tallies
 from tests.node.restore.restored import restored
 from tests.stored_bundles import stored
 
@@ -114,6 +120,30 @@ def test_the_key_stays_retired_after_a_restore_from_the_archive(base_every_ms, e
     teams.client = teams.world.client()
     teams.await_purges()
     assert teams.call(Kind.CREATE) == RETIRED
+
+
+@pytest.mark.slow
+def test_a_replica_that_is_recovered_from_a_base_remembers_erased_keys():
+    core = CoreConfig(tombstones_kept_ms=KEPT_MS, archive=ArchiveConfig(every_ms=100, base_commands=3))
+    world, _ = tallies("a", "b", shards=1, registry=True, core=core)
+    store, shard = Store(world), world.shard_of("a")
+    store.run(1_000)
+    world.cut_off("n1")
+    store.run(3_000)
+    client = world.client("n2")
+    assert client.insist(Kind.ERASE, "a", "", ERASURE).failure is None
+    while not world.nodes["n2"].core.replicas[shard].cache.purged.erased:
+        store.run(1_000)
+    before = set(store.names(LOGS))
+    for _ in range(5):
+        assert client.insist(Kind.SEND, "b", "add", {"amount": 1}).failure is None
+        store.run(500)
+    lose(world, "n2", "n3")
+    for name in before:
+        del store.objects[name]
+
+    assert recover(world, "n2", "n3", store=store).shards[-1].origin is Origin.ARCHIVE
+    assert world.nodes["n1"].core.replicas[shard].cache.purged.was_erased(DocumentId("tally", "a"))
 
 
 def test_a_space_that_decides_for_nobody_purges_and_reuses_its_keys():

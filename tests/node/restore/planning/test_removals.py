@@ -116,6 +116,14 @@ def test_an_issuer_keeps_its_roles_but_no_trust_that_was_replaced(later, keys, f
     assert bool(removals.descriptions) != fetched
 
 
+def test_a_cluster_whose_base_precedes_its_shard_map_is_no_relative(monkeypatch):
+    first, _ = founded()
+    first.run(1_000)
+    plan = plan_restore(archive_of(first))
+    monkeypatch.setattr(Archive, "records", lambda self, base: iter(()))
+    assert with_successors(plan, "another", [archive_of(first)])[1] == Relatives([], [], {})
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_the_removals_of_a_later_cluster_count_unless_it_is_a_copy(is_copy):
