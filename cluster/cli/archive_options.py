@@ -58,7 +58,18 @@ class ArchiveLocation:
         self._store = store
         self._url = store if "://" in store else os.path.abspath(os.path.expanduser(store))
         self._credentials = "machine" if machine else "environment"
+        self._key_file = key_file
         self._keys = ArchiveKeys.load(key_file)
+
+    @property
+    def node_settings(self) -> dict[str, str]:
+        """The settings with which a node uses this store."""
+        settings = {"archive": self._url}
+        if self._key_file:
+            settings["archive_key_file"] = os.path.abspath(os.path.expanduser(self._key_file))
+        if self._credentials == "machine":
+            settings["archive_credentials"] = self._credentials
+        return settings
 
     @property
     def clusters(self) -> list[str]:

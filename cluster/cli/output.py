@@ -48,6 +48,7 @@ from cluster.errors import (
     InvalidBundle,
     OperatorError,
     OutcomeUnknown,
+    PermissionDenied,
     Unavailable,
 )
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
@@ -206,7 +207,8 @@ def failure_of(error: ClusterError) -> CommandFailed:
 def report(failed: CommandFailed, as_json: bool) -> None:
     """Print a failure: as text to stderr, or as JSON to stdout."""
     is_refusal = failed.reason == HandlerRefused.reason
-    what = failed.what if is_refusal else with_selection(failed.what)
+    is_denial = failed.reason == PermissionDenied.reason  # it suggests a command for someone else, who has another context
+    what = failed.what if is_refusal or is_denial else with_selection(failed.what)
     step = with_selection(failed.next_step)
     if as_json:
         print_json(

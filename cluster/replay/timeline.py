@@ -163,7 +163,8 @@ def _no_position(exported: dict[str, Any], epoch: int, index: int) -> UnknownDoc
     if erasure := exported.get("erased_at"):
         erased_at = Position(erasure["epoch"], erasure["index"])
         if Position(epoch, index) < erased_at:
-            return UnknownDocument(f"{exported['document']} has no such position: its history was erased at {erased_at}")
+            missing = "such position" if index else "state to show"
+            return UnknownDocument(f"{exported['document']} has no {missing}: its history was erased at {erased_at}")
     start = beginning(exported)
     begins = "" if start is None else f": it begins at {start}"
     return UnknownDocument(f"{exported['document']} has no position {epoch}.{index} in this history{begins}")

@@ -70,6 +70,13 @@ def test_any_text_arrives_as_the_argument_or_option_that_it_was_meant_for():
         assert status == ({"context": context}, {"folder": data}), seed
 
 
+def test_a_command_for_an_operator_lacks_the_context_of_the_denied_user(capsys):
+    denied = errors.PermissionDenied("an operator can grant it: moot access grant eve@staff observer", role="observer")
+    with selecting(Target(context="eve.toml")):
+        report(failure_of(denied), as_json=True)
+    assert json.loads(capsys.readouterr().out)["error"]["message"] == denied.message
+
+
 def test_next_steps_findings_and_the_dashboard_name_the_document_whatever_its_key():
     steps = [step for step in NEXT_STEPS.values() if "SPACE/KEY" in step]
     for seed in range(100):

@@ -87,7 +87,7 @@ def test_a_conversion_is_neither_reverted_nor_repeated(wallet, name, style):
     assert not effects.returns
     assert "may have converted Coin.worth, balance," in effects.warnings[0]
     assert amounts(idle) == {7}
-    with pytest.raises(DocumentSuspended):
+    with pytest.raises(DocumentSuspended, match=r"other fields or access rules, .*; deploy a higher version"):
         converted.pay_in(euros=1)
 
     with pytest.raises(InvalidBundle, match="version 2 have balance as the hook for version 1 converted it"):

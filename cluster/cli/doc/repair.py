@@ -135,6 +135,12 @@ def _say_restored(target: DocumentId, result: Result, planned: dict[str, Any], *
         say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
     elif dry_run:
         _say_tried(str(target), result.position, result.patch, alarms_left=result.alarms_left, **planned)
+        if result.changes_alarms:
+            say("the alarms of that state would replace the document's", "yellow")
+    elif result.outcome == "unchanged":
+        unchanged = {"operations": 0, "thawed": False, "alarms_left": result.alarms_left}
+        if_json({"document": str(target), "position": position_json(result.position), **unchanged})
+        say(f"{target} already has these fields; nothing was changed")
     else:
         _say_repaired(target, result.position, result.patch, thawed=thaw, alarms_left=result.alarms_left)
     say_alarms_left(result.alarms_left)

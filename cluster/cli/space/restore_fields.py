@@ -56,6 +56,8 @@ def restore_fields(cluster: Cluster, name: SpaceName, who: AsPrincipal = "") -> 
     changed, left_out = run(_restore_documents(name, who, cluster))
     if_json({"space": name, "documents": changed, "left_out": left_out})
     say(styled(name, "bold") + f": {counted(changed, 'document')} got values back")
+    if not changed and not left_out:
+        say("only fields that the deployed code has get values back: if one is missing, deploy it first", "dim")
     for key, why in list(left_out.items())[:SHOWN_MAX]:
         say(f"{name}/{key}: {why}", "yellow")
     if len(left_out) > SHOWN_MAX:

@@ -234,4 +234,6 @@ def import_(
     done = f"dry run: {documents} passed validation" if dry_run else f"imported {documents} into {name}"
     others = ((report.existing, "already present"), (report.problems, "refused"))
     say(done + "".join(f"; {count:,} {label}" for count, label in others if count))
+    if dry_run:
+        say("keys were not looked up: a deleted or erased document, or one with overdue alarms, will need consent", "dim")
     return Exit.NO if report.problems else Exit.DONE

@@ -379,6 +379,7 @@ class ClientSession:
                 reply = after_lost_attempt(reply)
             self._conclude(pending, reply)
         else:
+            pending.rejection = reply.failure
             self._block(document, reply.failure, decision)
         self._ready[document] = None
 
@@ -403,6 +404,7 @@ class ClientSession:
             self._reads.append(pending)
             return
         if failure is not None and failure.retryable:
+            pending.rejection = failure
             self._effects.note_rejection(failure)
             again_ms = self._now_ms + self._pauses.length_ms(pending.attempts, failure)
             if self._too_late(pending, failure, again_ms):

@@ -52,6 +52,7 @@ class PendingOperation:
     patience: a multiplier for the reply timeouts. It grows after a timeout, because the network may be slow.
     settled: whether the application has received a result. A write that timed out may still be resent, to keep later writes in
     order.
+    rejection: why the latest attempt that got a reply must be repeated.
     """
 
     __slots__ = (
@@ -62,6 +63,7 @@ class PendingOperation:
         "floor",
         "intent",
         "patience",
+        "rejection",
         "renumbered",
         "sent_ms",
         "sequence",
@@ -82,6 +84,7 @@ class PendingOperation:
         self.ambiguous = False
         self.renumbered = False
         self.settled = False
+        self.rejection: Failure | None = None
 
 
 class ReplyDecision(enum.Enum):
@@ -335,4 +338,6 @@ def out_of_time(pending: PendingOperation) -> Failure:
     if has_identified or (pending.intent.kind != Kind.READ and (pending.wire_id or pending.ambiguous)):
         return failure_of(OutcomeUnknown("the operation timed out; it may have been applied, or may still be applied"))
     refusal = None if pending.intent.kind == Kind.READ else pending.document.refusal
-    return refusal or failure_of(Unavailable("the operation timed out; nothing was changed"))
+    rejection = pending.rejection
+    cause = f": {rejection.message}" if rejection is not None and rejection.reason == Unavailable.reason else ""
+    return refusal or failure_of(Unavailable(f"the operation timed out{cause}; nothing was changed"))

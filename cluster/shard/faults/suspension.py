@@ -99,7 +99,7 @@ def refusal(
     cause, remedy = _explain(live, metadata.space(space))
     if not live.frozen:  # `moot status` lists it as frozen
         metadata.stranded[space] = f"{live.id} {STRANDED}: {cause}, and the access rules have changed; {remedy}"
-    message = f"the document is suspended, because the deployed code has other access rules and {cause}; {remedy}"
+    message = f"the document is suspended, because the deployed code has other fields or access rules, and {cause}; {remedy}"
     return suspended_error(space, principal, message)
 
 

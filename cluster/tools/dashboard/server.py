@@ -175,8 +175,9 @@ class DashboardServer:
     async def _error_response(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, ClusterError)
         only_asked = request.method == "GET" and isinstance(error, OutcomeUnknown)  # a read has no outcome to check
-        step = "" if only_asked or isinstance(error, PermissionDenied) else next_step(error)
-        message = self._with_selection(error.message)
+        is_denial = isinstance(error, PermissionDenied)
+        step = "" if only_asked or is_denial else next_step(error)
+        message = error.message if is_denial else self._with_selection(error.message)
         body = {"reason": error.reason, "message": message, "next": self._step(step), "details": error.details}
         return JSONResponse({"error": body}, status_code=_STATUSES.get(error.reason, 503 if error.retryable else 409))
 

@@ -66,7 +66,7 @@ NEXT_STEPS: Final = {
     ),
     "DOCUMENT_FROZEN": "reads still work; `moot status` shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
-    "DOCUMENT_SUSPENDED": "deploy the space again, or roll it back; `moot space show SPACE` lists failed upgrades",
+    "DOCUMENT_SUSPENDED": "apply the remedy in the message; `moot status` lists the spaces with suspended documents",
     "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "see an example: moot space explain CODE",
     "INVALID_PATCH": "`moot doc show SPACE/KEY` shows the whole state, and --dry-run previews the patch",

@@ -86,6 +86,7 @@ class Result(NamedTuple):
     cause: why the document was skipped or has failed.
     alarms_left: how many alarms of the snapshot the document does not have.
     failures_left: how many failed commands of the snapshot a new document does not have.
+    changes_alarms: whether other alarms replace those of an existing document.
     """
 
     outcome: Outcome
@@ -94,6 +95,7 @@ class Result(NamedTuple):
     cause: str = ""
     alarms_left: int = 0
     failures_left: int = 0
+    changes_alarms: bool = False
 
 
 async def current_snapshot(admin: Admin, document: DocumentId) -> Snapshot:
@@ -211,7 +213,7 @@ class Restorer:
             return Result("unchanged", current.position, alarms_left=left)
         order = {"reason": self.reason, "thaw": self.thaw, "expected": expected and asdict(expected)}
         position = await self._write(target, snapshot, dry_run=self.dry_run, kept_fields=kept, **order)
-        return Result("restored", position or current.position, patch, alarms_left=left)
+        return Result("restored", position or current.position, patch, alarms_left=left, changes_alarms=changes_alarms)
 
     def _alarms_left(self, snapshot: Snapshot, current: bytes) -> int:
         """Count the alarms of a snapshot that are neither restored nor still pending."""

@@ -119,7 +119,7 @@ def test_restore_creates_a_directory_with_a_new_identity(archive: Path, tmp_path
     target = tmp_path / "n1"
     shown = moot("restore", archive, target, "--node-id", "eu-1")
     assert shown.exit_code == 0, shown.output
-    assert f"moot node start --node-id eu-1 --data-dir {target}" in shown.output
+    assert f"moot node start --node-id eu-1 --data-dir {target} --host ADDRESS --archive {archive}\n" in shown.output
     cluster, identity = load_cluster_file(target), load_directory_identity(target)
     assert cluster is not None
     assert identity is not None
@@ -407,6 +407,7 @@ def test_with_a_key_file_unencrypted_objects_are_restored_only_if_it_accepts_the
     key_file.write_text(f"{key_file.read_text()}\n{ACCEPT_UNENCRYPTED}\n")
     done = moot("restore", archive, target, "--key-file", key_file)
     assert done.exit_code == 0, done.output
+    assert f"--archive-key-file {key_file}" in done.output
 
 
 async def test_alarms_are_released_at_a_rate(node: ScriptedNode, tmp_path: Path) -> None:
@@ -423,3 +424,10 @@ async def test_a_release_says_if_users_are_still_waiting(node: ScriptedNode, tmp
     node.answers["GetStatus"] = [{"node_id": "n1", "shards_closed": 2}]
     released = await typed(node, tmp_path, "backup", "release", "--wait", "0", "--json")
     assert (released.code, released.json["shards_closed"]) == (0, 2)
+
+
+@pytest.mark.parametrize("status", [{}, {"archive": {}}])
+async def test_a_release_warns_of_a_cluster_without_a_backup(node: ScriptedNode, tmp_path: Path, status: dict) -> None:
+    node.answers["ReleaseAlarms"] = [{}]
+    node.answers["GetStatus"] = [{"node_id": "n1", **status}]
+    assert ("no backup" in (await typed(node, tmp_path, "backup", "release")).out) == (not status)

@@ -8,11 +8,12 @@ import json
 import pytest
 
 from cluster.cli.doc import fork, repair
-from cluster.documents.execution.copied_state import alarms_in
+from cluster.documents.execution.copied_state import alarms_in, disarm
 from cluster.errors import DocumentExists
 from cluster.foundation.command_errors import Exit
 from cluster.replay.timeline import at
 from cluster.simulate.importing import load
+from cluster.tools.transfer import restoring
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster, returning
 
@@ -111,6 +112,19 @@ def test_going_back_leaves_alarms_behind_and_a_dry_run_says_what_would_change(cl
     cluster.answers["ExportDocuments"] = {}
     deleted = cluster.moot(back, "--dry-run", "--json").json
     assert deleted == {"document": "timer/a", "dry_run": True, "created": True, "alarms_left": 1}
+
+
+def test_a_state_that_differs_only_in_its_alarms_is_described_as_such(cluster, history, monkeypatch):
+    _, armed = at(history, 2, 1)
+    monkeypatch.setattr(repair, "exported_state", returning(history))
+    monkeypatch.setattr(restoring, "run_overdue", lambda program, target, state, position, *_: (state, position))
+    cluster.answers["GetBundle"] = {"bundle": base64.b64decode(history["bundles"][armed.code_hash.hex()])}
+    cluster.answers["ExportDocuments"] = {
+        "documents": [{"position": AT, "code_hash": armed.code_hash, "state": disarm(armed.dump())}]
+    }
+    back = "doc repair timer/a --back-to 2 --reason mistake"
+    assert rows_in(cluster.moot(back).out) == ["timer/a already has these fields; nothing was changed", LEFT_BEHIND]
+    assert "the alarms of that state would replace" in cluster.moot(back, "--with-alarms", "--dry-run").out
 
 
 @pytest.mark.parametrize(

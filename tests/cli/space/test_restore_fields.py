@@ -61,6 +61,11 @@ def test_the_losses_of_each_upgrade_are_repaired_once(cluster, rounds, written, 
     assert [RecoveredValues(json.loads(each.patch), each.reason) for each in cluster.asked("RepairDocument")] == written
 
 
+def test_a_run_without_effect_says_that_the_field_must_be_deployed(cluster):
+    cluster.rounds = [NOTHING]
+    assert "deploy it first" in cluster.moot("space restore-fields notes").out
+
+
 def test_renames_are_followed_through_every_version_since_the_history_began(cluster):
     cluster.rounds = [NOTHING]
     cluster.moot("space restore-fields notes")

@@ -149,6 +149,16 @@ def test_an_overload_error_carries_the_latest_retry_hint() -> None:
     assert [each.reply.failure.retry_after_ms for each in effects.happened] == [9_000, 9_000]
 
 
+@pytest.mark.parametrize("is_read", [True, False])
+def test_a_timeout_says_why_the_cluster_was_unavailable(is_read: bool) -> None:
+    bench = connected(Settings(operation_timeout_ms=1_000))
+    (first,) = sent(bench.read() if is_read else bench.send(b"1"))
+    held = Failure("UNAVAILABLE", "this cluster was restored", True, "no", 5_000)
+    bench.step(Received([Reply(first.id, failure=held)]))
+    (answered,) = bench.after(1_000).happened
+    assert answered.reply.failure.message == "the operation timed out: this cluster was restored; nothing was changed"
+
+
 def test_a_read_that_an_overloaded_cluster_keeps_rejecting_reports_the_overload() -> None:
     bench = connected(Settings(overloaded_ms=1_000))
     (first,) = sent(bench.read())

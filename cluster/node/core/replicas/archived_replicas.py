@@ -198,7 +198,9 @@ class ArchivedReplicas:
         timelines = dict(zip(lineage.forks, lineage.numbers, strict=True))
         for run in runs:
             self.stage(order.shard, run, timelines.get(run.first_index, 0))
-        base = BasePoint(salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs))
+        base = BasePoint(
+            salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs), salvage.erased
+        )
         self.install(order, continuation, base, now_ms)
         return b""
 

@@ -369,6 +369,9 @@ async def test_going_back_to_an_erased_position_names_the_erasure(history, creat
     exported = await exported_note(world.leader_of(SHARD), bundle)
     with pytest.raises(UnknownDocument, match=r"has no such position: its history was erased at 1\.2$"):
         at(exported, 1, epoch)
+    if not history:
+        with pytest.raises(UnknownDocument, match=r"has no state to show: its history was erased"):
+            at(exported, 0, epoch)
     with pytest.raises(UnknownDocument, match=r"has no position 3\.1 in this history"):
         at(exported, 1, 3)
 
