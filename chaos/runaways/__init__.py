@@ -10,5 +10,6 @@ A *cell* is one trigger, in one language, with a number of runs. `python -m chao
 - `cells`: the product of triggers, languages and numbers of runs.
 - `step_cluster`: a simulated cluster whose clocks advance with the steps of author code.
 - `simulation`: measures one cell in that cluster.
+- `backlog`: checks there that a request goes before the background upgrades of its space.
 - `__main__`: prints the waits of chosen cells.
 """

@@ -112,7 +112,7 @@ def _triggered(cell: Cell, nodes: int, bug_steps: int = 0) -> Iterator[_Neighbou
     cluster = StepCluster(nodes, loader, BUDGET_MS / steps_max)
     entry_steps_max = ENTRY_STEPS_MAX * steps_max // Settings().steps_max
     with cluster.metered(), patch.object(runner, "ENTRY_STEPS_MAX", entry_steps_max):
-        clients = _Clients(cluster, partial(bundle_of, cell.code, bug_steps or cell.bug_steps(steps_max), padded=True))
+        clients = Clients(cluster, partial(bundle_of, cell.code, bug_steps or cell.bug_steps(steps_max), padded=True))
         clients.deploy()
         if cell.trigger.secure:
             clients.make_secure()
@@ -127,7 +127,7 @@ def _compiled(bundle: bytes) -> Program:
     return BundleLoader().load(bundle)
 
 
-class _Clients:
+class Clients:
     """The clients of a cell, which are connected to the shard's leader. See `Stage`."""
 
     def __init__(self, cluster: StepCluster, code: Callable[..., bytes]) -> None:
@@ -283,7 +283,7 @@ class _Neighbours:
     bugs: the leader's runs of the bug.
     """
 
-    def __init__(self, cluster: StepCluster, clients: _Clients) -> None:
+    def __init__(self, cluster: StepCluster, clients: Clients) -> None:
         self._cluster = cluster
         self._clients = clients
         self._probes = {name: _Probe(*probe) for name, probe in PROBES.items()}

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from cluster.foundation.session.operations import Cause
 from cluster.ids import Name, ShardId
-from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
 from cluster.shard.scheduling.scheduler import BUSY_MAX, Claimant, Scheduler, handler_of
 
@@ -76,7 +76,7 @@ class Clearances:
 
     viewers_wait: returns what a document's commands must wait for, if its viewers have not been served.
     run_wait: the same, if it is busy or about to be. A command that reached a busy document would stop the whole shard's apply.
-    jobs: the number of background commands that are not proposed yet, and since when there are any, by document.
+    jobs: the number of background commands that are not proposed yet, and since when clients wait behind them, by document.
     backlog: the number of those commands by space.
     """
 
@@ -127,7 +127,9 @@ class Clearances:
 
     def note_queued(self, command: LogCommand, now_ms: float) -> None:
         """Count a new background command."""
-        count, since_ms = self.jobs.get((command.space, command.key), (0, now_ms))
+        count, since_ms = self.jobs.get((command.space, command.key), (0, -math.inf))
+        if since_ms == -math.inf and command.kind != CommandKind.UPGRADE:  # a client's command brings its own upgrade
+            since_ms = now_ms
         self.jobs[command.space, command.key] = (count + 1, since_ms)
         self.backlog[command.space] += 1
 

@@ -13,6 +13,7 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import slice_budget
 from cluster.shard.reads import index_pages, live_queries, outdated, totals
+from cluster.shard.scheduling.upgrade_pace import BATCH_MS, SHARE
 from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -322,6 +323,72 @@ def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(mo
     leader.now_ms += outdated.PAUSE_FACTOR * 10
     advance(leader)
     assert list(leader.cache.touched) == [name("b")]
+
+
+def test_no_batch_of_upgrades_is_requested_while_one_of_the_last_is_queued(monkeypatch):
+    monkeypatch.setattr(outdated, "BATCH_WEIGHT", 2)
+    leader = Leader("abcd")
+    leader.deploy(DOUBLED)
+    documents = leader.find_outdated()
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == "ab"
+
+    leader.upgrading.add(name("b"))
+    leader.upgrade("a", leader.bundle)
+    documents.examine("a")
+    documents.note_upgrade("a", 0)
+    assert request_upgrades(leader, documents) == ""
+
+    leader.upgrading.clear()
+    assert len(request_upgrades(leader, documents)) == 2
+
+
+@pytest.mark.parametrize(("each_ms", "batch"), [(None, "a"), (500.0, "a"), (BATCH_MS / 3, "abc"), (0.0, "abcd")])
+def test_a_batch_of_upgrades_is_sized_by_their_cost(each_ms, batch):
+    leader = Leader("abcd")
+    leader.deploy(DOUBLED)
+    leader.set_upgrade_ms(each_ms)
+    documents = leader.find_outdated()
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == batch
+
+
+def test_the_shards_of_a_node_take_turns_and_book_again_if_upgrades_turn_out_to_be_costly():
+    leader = Leader("abcd")
+    leader.deploy(DOUBLED)
+    leader.set_upgrade_ms(None)
+    shards = [leader.find_outdated() for _ in range(3)]
+    for documents in shards:
+        documents.begin_round()
+    assert [request_upgrades(leader, documents) for documents in shards] == ["a", "", ""]
+    assert [documents.deadline_ms for documents in shards[1:]] == [BATCH_MS / SHARE, 2 * BATCH_MS / SHARE]
+
+    leader.set_upgrade_ms(100.0)
+    for documents in shards[1:]:
+        documents.upgrade(documents.deadline_ms)
+    assert (shards[2].deadline_ms - shards[1].deadline_ms, list(leader.cache.touched)) == (100 / SHARE, [])
+    shards[1].upgrade(shards[1].deadline_ms)
+    assert list(leader.cache.touched) == [name("a")]
+
+
+def test_the_progress_of_upgrades_has_their_total_and_the_time_left():
+    leader = Leader("abcd")
+    leader.count()
+    assert leader.totals.upgrade_progress() == {}
+
+    leader.deploy(DOUBLED)
+    leader.count()
+    found = [leader.totals.upgrade_progress()["tally"]]
+    began_ms = leader.now_ms
+    for keys in "a", "bcd":
+        for key in keys:
+            leader.upgrade(key, leader.bundle)
+        leader.now_ms = began_ms + 1_000
+        leader.count()
+        leader.totals.housekeep()
+        leader.settle()
+        found.append(leader.totals.upgrade_progress()["tally"])
+    assert found == [(0, 4, None), (1, 4, 3_000), (4, 4, 0)]
 
 
 # -- the search for outdated documents -------------------------------------------------------------------------------

@@ -444,6 +444,18 @@ def test_a_read_stops_holding_back_commands_while_another_still_waits(monkeypatc
     assert [node.reads.awaits_commands(each) for each in (A, B)] == [False, True]
 
 
+def test_a_client_waits_for_the_queued_alarm_of_its_document_but_not_for_its_queued_upgrade():
+    clearances = Clearances(Scheduler(), 1, lambda name: None)
+    clearances.note_queued(LogCommand(CommandKind.UPGRADE, *A, "", b"", "", b"", 0, 0, b""), 0.0)
+    clearances.begin(0.0)
+    clearances.check(A, "ann@acme", CommandKind.SEND, "add")
+
+    clearances.note_queued(LogCommand(CommandKind.ALARM, *A, "", b"", "", b"", 0, 0, b""), 1_000.0)
+    clearances.begin(1_000.0)
+    with pytest.raises(MustWait):
+        clearances.check(A, "ann@acme", CommandKind.SEND, "add")
+
+
 # -- the fair queue ----------------------------------------------------------------------------------------------------
 
 
@@ -482,6 +494,28 @@ def test_the_first_flow_has_the_least_usage_in_the_runnable_space_with_the_least
             assert shares.space(first.space, 0).level_ms == min(shares.space(flow.space, 0).level_ms for flow in runnable)
             assert first.account.level_ms == min(flow.account.level_ms for flow in runnable if flow.space == first.space)
         assert (bool(queue), queue.deadline_ms) == (bool(flows), math.inf)
+
+
+@pytest.mark.parametrize("waits_for", ["lane", "window"])
+def test_a_background_flow_proceeds_only_once_the_flows_of_clients_have_used_their_turns(waits_for):
+    queue, cost, order = FairQueue(Scheduler(), Claimant(1, reads=False)), HandlerCost(), []
+    for key in ("background 1", "client 1", "background 2", "client 2", "background 3"):
+        cost.record(key, "", 0.0, EXPENSIVE_MS)
+        flow = queue.add(Work("shop", key, Account(), is_background="background" in key), 0.0)
+        if waits_for == "lane":
+            queue.await_lane(flow, cost, key)
+        else:
+            queue.suspend(flow, cost)
+
+    for wakes in (3, 1, 1, 1):  # a shard can wake its queue several times before it proposes
+        for _ in range(wakes):
+            queue.wake(0.0)
+            queue.resume(cost, 1)
+        order.append([])
+        while flow := queue.first():
+            order[-1].append(flow.name)
+            queue.remove(flow)
+    assert order == [["client 1", "client 2"], ["background 1"], ["background 2"], ["background 3"]]
 
 
 def test_the_slow_lane_serves_the_newest_presumed_documents_first_and_then_the_known_ones_in_order():

@@ -1,0 +1,26 @@
+"""Tests that a client's request goes before the background upgrades of its space."""
+
+import pytest
+
+from chaos.checkers.violation import Violation
+from chaos.runaways.backlog import CAUSES, Backlog, check
+from cluster.shard.apply.upgrades import Upgrades
+from tests.seeds import seeds
+
+pytestmark = pytest.mark.slow
+
+CHEAP_MS, EXPENSIVE_MS = 20.0, 400.0
+"""The first is limited by its handler's window, and the second by the slow lane."""
+
+
+@pytest.mark.parametrize("seed", seeds(range(1)))
+@pytest.mark.parametrize("hook_ms", [CHEAP_MS, EXPENSIVE_MS])
+@pytest.mark.parametrize("cause", CAUSES)
+def test_a_request_waits_for_few_upgrades_of_other_documents(cause, hook_ms, seed):
+    check(Backlog(cause, hook_ms, seed))
+
+
+def test_the_check_notices_a_request_that_loses_its_precedence(monkeypatch):
+    monkeypatch.setattr(Upgrades, "take_awaited", lambda *_: False)
+    with pytest.raises(Violation, match="waited for the upgrades"):
+        check(Backlog("watches", EXPENSIVE_MS, seed=0))
