@@ -27,7 +27,7 @@ from cluster.foundation.access import AccessChange
 from cluster.foundation.config import Range, is_origin, number_of
 from cluster.ids import check_space
 
-_DAY_MS: Final = 86_400_000
+DAY_MS: Final = 86_400_000
 PAGE_POLICY: Final = "page_policy"
 PAGE_SPACES: Final = "page_spaces"
 ORIGINS_MAX: Final = 32
@@ -110,7 +110,7 @@ class SettingsIndex:
         self.by_space = {each.space: each for each in settings}
         self.limits = {each.space: each.limits for each in settings if each.limits is not None}
         self._kept_ms = {
-            each.space: each.history_days * _DAY_MS or math.inf for each in settings if each.history_days is not None
+            each.space: each.history_days * DAY_MS or math.inf for each in settings if each.history_days is not None
         }
         self._some_cut = any(kept_ms < math.inf for kept_ms in self._kept_ms.values())
 
