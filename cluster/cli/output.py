@@ -52,7 +52,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.foundation.command_errors import CommandFailed, Exit, Unreachable, WrongUsage
-from cluster.foundation.humanize import moment, visible
+from cluster.foundation.humanize import duration, moment, visible
 from cluster.foundation.suggestions import command_line
 from cluster.tools.rpc.next_steps import Unreached, next_step, with_names
 
@@ -447,6 +447,7 @@ def progress(label: str, total: int | None) -> Iterator[Callable[..., None]]:
     """Show a progress bar on a terminal, or periodic progress lines elsewhere. Nothing is shown with --json.
 
     Yields a function that advances the count by one, or sets it to its argument. `total` is None if it is unknown.
+    The function also takes a `total` that has become known since.
     """
     if not (wants_json() or err.is_terminal):
         yield _counted_in_lines(label, total)
@@ -456,19 +457,37 @@ def progress(label: str, total: int | None) -> Iterator[Callable[..., None]]:
     columns = (TextColumn(label), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     with Progress(*columns, console=err, transient=True, disable=wants_json()) as bar:
         task = bar.add_task("", total=total)
-        yield lambda done=None: bar.advance(task) if done is None else bar.update(task, completed=done)
+
+        def advance(done: int | None = None, total: int | None = None) -> None:
+            if done is None:
+                bar.advance(task)
+            else:
+                bar.update(task, completed=done, total=total)
+
+        yield advance
 
 
-def _counted_in_lines(label: str, total: int | None) -> Callable[..., None]:
+def _counted_in_lines(label: str, known_total: int | None) -> Callable[..., None]:
     count = 0
-    printed_s = time.monotonic()
+    began_s = time.monotonic()
+    printed_s = began_s
 
-    def advance(done: int | None = None) -> None:
-        nonlocal count, printed_s
+    def advance(done: int | None = None, total: int | None = None) -> None:
+        nonlocal count, known_total, printed_s
         count = count + 1 if done is None else done
-        if time.monotonic() - printed_s >= LINES_S:
-            printed_s = time.monotonic()
-            err.print(f"{label} {count:,}" + (f" of {total:,}" if total is not None else ""))
+        if total is not None:
+            known_total = total
+        now_s = time.monotonic()
+        if now_s - printed_s < LINES_S:
+            return
+
+        printed_s = now_s
+        line = f"{label} {count:,}"
+        if known_total is not None:
+            line += f" of {known_total:,}"
+            if 0 < count < known_total:
+                line += f", about {duration(1000 * (now_s - began_s) * (known_total - count) / count)} left"
+        err.print(line)
 
     return advance
 

@@ -538,6 +538,7 @@ class GetStatusResponse(_message.Message):
     ROUND_TRIPS_US_FIELD_NUMBER: _builtins.int
     BLOCKED_LINKS_FIELD_NUMBER: _builtins.int
     FAILING_SPACES_FIELD_NUMBER: _builtins.int
+    UPGRADES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -727,6 +728,12 @@ class GetStatusResponse(_message.Message):
         is an observer.
         """
 
+    @_builtins.property
+    def upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackgroundUpgrade]:
+        """The upgrades of idle documents that queries have started, in the shards that this node leads. A finished one is listed
+        for as long as its space is queried. Empty unless the caller is an observer.
+        """
+
     def __init__(
         self,
         *,
@@ -781,10 +788,11 @@ class GetStatusResponse(_message.Message):
         round_trips_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         blocked_links: _abc.Iterable[Global___BlockedLink] | None = ...,
         failing_spaces: _abc.Iterable[Global___FailingSpace] | None = ...,
+        upgrades: _abc.Iterable[Global___BackgroundUpgrade] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
@@ -798,6 +806,70 @@ class GetStatusResponse(_message.Message):
 Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
 
 @_typing.final
+class Progress(_message.Message):
+    """The progress of background work."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DONE_FIELD_NUMBER: _builtins.int
+    TOTAL_FIELD_NUMBER: _builtins.int
+    REMAINING_MS_FIELD_NUMBER: _builtins.int
+    done: _builtins.int
+    """The number of items that are done."""
+    total: _builtins.int
+    """The number of all items."""
+    remaining_ms: _builtins.int
+    """The time left at the rate so far, if there is a rate yet."""
+    def __init__(
+        self,
+        *,
+        done: _builtins.int = ...,
+        total: _builtins.int = ...,
+        remaining_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_remaining_ms", b"_remaining_ms", "remaining_ms", b"remaining_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remaining_ms", b"_remaining_ms", "done", b"done", "remaining_ms", b"remaining_ms", "total", b"total"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__remaining_ms: _TypeAlias = _typing.Literal["remaining_ms"]  # noqa: Y015
+    _WhichOneofArgType__remaining_ms: _TypeAlias = _typing.Literal["_remaining_ms", b"_remaining_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__remaining_ms) -> _WhichOneofReturnType__remaining_ms | None: ...
+
+Global___Progress: _TypeAlias = Progress  # noqa: Y015
+
+@_typing.final
+class BackgroundUpgrade(_message.Message):
+    """The upgrade of a space's documents in one shard to the latest code."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The space."""
+    shard_id: _builtins.int
+    """The shard."""
+    @_builtins.property
+    def progress(self) -> Global___Progress:
+        """Counts all documents of the space. One is done if its exports are those of the latest code."""
+
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        shard_id: _builtins.int = ...,
+        progress: Global___Progress | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress", "shard_id", b"shard_id", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackgroundUpgrade: _TypeAlias = BackgroundUpgrade  # noqa: Y015
+
+@_typing.final
 class IndexBuild(_message.Message):
     """The progress of a replica that is building indexes. It is a complete copy, but leads only if no other voter can."""
 
@@ -805,19 +877,25 @@ class IndexBuild(_message.Message):
 
     SHARD_ID_FIELD_NUMBER: _builtins.int
     DOCUMENTS_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard."""
     documents: _builtins.int
     """The number of documents that the unfinished indexes have received so far."""
+    @_builtins.property
+    def progress(self) -> Global___Progress:
+        """Counts the documents since the build started or resumed. Absent until all of them have been counted."""
+
     def __init__(
         self,
         *,
         shard_id: _builtins.int = ...,
         documents: _builtins.int = ...,
+        progress: Global___Progress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "progress", b"progress", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -871,6 +949,7 @@ class ReplayingReplica(_message.Message):
     APPLIED_INDEX_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     LEADS_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     applied_index: _builtins.int
@@ -879,6 +958,10 @@ class ReplayingReplica(_message.Message):
     """The index of the last committed entry."""
     leads: _builtins.bool
     """Whether the replica is the leader. Requests to the shard then wait for the replay."""
+    @_builtins.property
+    def progress(self) -> Global___Progress:
+        """Counts the entries since the process started. Absent if the replay has another cause, such as an election."""
+
     def __init__(
         self,
         *,
@@ -886,10 +969,11 @@ class ReplayingReplica(_message.Message):
         applied_index: _builtins.int = ...,
         commit_index: _builtins.int = ...,
         leads: _builtins.bool = ...,
+        progress: Global___Progress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "leads", b"leads", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "leads", b"leads", "progress", b"progress", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import ast
+import itertools
 import json
 import re
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from rich.json import JSON
@@ -72,13 +74,22 @@ def test_progress_is_printed_as_lines_without_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(output, "LINES_S", 0.0)
+    monkeypatch.setattr(output, "time", SimpleNamespace(monotonic=itertools.count().__next__))
     with output.progress("seeds", 20) as advance:
         advance()
         advance(1_000)
+    with output.progress("rows", None) as advance:
+        advance(5)
+        advance(10, 30)
     monkeypatch.setattr(output, "wants_json", lambda: True)
     with output.progress("seeds", 20) as advance:
         advance()
-    assert capsys.readouterr().err == "seeds 1 of 20\nseeds 1,000 of 20\n"
+    assert capsys.readouterr().err.splitlines() == [
+        "seeds 1 of 20, about 19.0 s left",
+        "seeds 1,000 of 20",
+        "rows 5",
+        "rows 10 of 30, about 4.0 s left",
+    ]
 
 
 @pytest.mark.parametrize(

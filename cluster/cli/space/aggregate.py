@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -13,9 +14,11 @@ from cluster.cli.cluster_calls import AsPrincipal, Cluster, run
 from cluster.cli.output import command, out, print_json, print_line, say, shorten, styled, table, wants_json
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT
+from cluster.errors import ClusterError
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.foundation.session.operations import Counted, Found
+from cluster.tools.rpc.progress import describe, unfinished_upgrades
 
 Follow = Annotated[bool, typer.Option("--watch", help="Print the result again after each change, until Ctrl-C.")]
 OUTDATED: Final = "some documents do not have the newest code yet, or have a stale link: retry later"
@@ -47,7 +50,9 @@ def aggregate(
     async def ask() -> None:
         async with cluster.client(who) as client:
             if not watch:
-                _show_counted(await client.aggregate(name, wanted, scope), print_json, name, wanted)
+                found = await client.aggregate(name, wanted, scope)
+                _show_counted(found, print_json, name, wanted)
+                await _say_progress(cluster, name, found)
                 return
             if scope or "." in wanted:
                 await client.aggregate(name, wanted, scope)  # a watch would accept an index, and ignore a needless scope
@@ -78,6 +83,17 @@ def _say_what_lacks(found: Counted | Found) -> None:
         say(OUTDATED, "yellow")
     elif found.left_out:
         say(f"at least {counted(found.left_out, 'document')} left out: their export fails, or is too large", "yellow")
+
+
+async def _say_progress(cluster: Cluster, name: str, found: Counted | Found) -> None:
+    """Print the progress of the upgrade that an incomplete query has started, if the caller may see it."""
+    if found.complete or wants_json():
+        return
+    with suppress(ClusterError):  # the query has succeeded
+        answers = await cluster.ask_all("GetStatus")
+        for row in unfinished_upgrades(each for each in answers.values() if not isinstance(each, ClusterError)):
+            if row["space"] == name:
+                say(f"upgraded in the background: {describe(row['progress'], 'document')}", "yellow")
 
 
 @command
@@ -118,7 +134,9 @@ def find(
     async def ask() -> None:
         async with cluster.client(who) as client:
             if not watch:
-                _show_found(await client.find(name, index, filters, **page), print_json, name, index)
+                found = await client.find(name, index, filters, **page)
+                _show_found(found, print_json, name, index)
+                await _say_progress(cluster, name, found)
                 return
             async with client.query(name, index, filters, **page) as changes:
                 async for change in changes:

@@ -264,6 +264,13 @@ async def in_pieces(items: Iterable[Item]) -> AsyncIterator[Item]:
             await asyncio.sleep(0)
 
 
+def progress_row(done: int, total: int, elapsed_ms: float) -> Row:
+    """Return the `Progress` of work that has taken `elapsed_ms` so far."""
+    if not done or not elapsed_ms:
+        return {"done": done, "total": total}
+    return {"done": done, "total": total, "remaining_ms": round((total - done) * elapsed_ms / done)}
+
+
 def to_row(response: msgspec.Struct) -> Row:
     """Convert a leader's response to the gateway's representation."""
     row: Row = msgspec.to_builtins(response)

@@ -30,6 +30,7 @@ from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.admin.shards.replication import is_awaiting_hosts
 from cluster.node.admin.spaces.failures import failing_spaces
+from cluster.node.admin.spaces.upgrades import background_upgrades
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.replicas.lagging import LaggingFollower
 from cluster.node.membership.membership import NodeStatus
@@ -141,6 +142,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
         "failing_spaces": await failing_spaces(context.core, sees_names=is_operator) if is_observer else [],
+        "upgrades": await background_upgrades(core) if is_observer else [],
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
 

@@ -113,6 +113,7 @@ class MissingHistory(Struct, frozen=True, array_like=True):
 class StoredShard:
     """One replica's checkpoints, history and log on disk, with the progress of snapshots and history transfers.
 
+    opened_at: the entry after which this process began to apply the log to the current checkpoints.
     partial: the progress of an unfinished snapshot, if any.
     lacking: the history that must be fetched, if any.
     changed: the only documents whose history is missing, if they are known.
@@ -147,6 +148,7 @@ class StoredShard:
         "lacking",
         "leaving",
         "old_history",
+        "opened_at",
         "partial",
     )
 
@@ -170,6 +172,7 @@ class StoredShard:
         if point > min(cache.written_through, log.last_index):
             point = LogIndex(0)
         self._replay_point = point
+        self.opened_at = self.replay_point
 
         self.partial = self._load_partial()
         self.lacking = self._load_lacking()
@@ -479,6 +482,7 @@ class StoredShard:
         self._records.set_generation(turn.batch, partial.generation)
         self._records.drop_generation(turn.batch, old)
         self.save_metadata(metadata, turn)
+        self.opened_at = meta.index
         if resets_log:
             self._log.reset(turn.batch, meta)
         self._cache.switch_generation(partial.generation, meta.configuration.lineage)

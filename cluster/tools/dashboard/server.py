@@ -77,6 +77,7 @@ STATUS_LEFT_OUT: Final = (
     "voter_sets",
     "replicas_replaying",
     "index_builds",
+    "upgrades",
 )
 """Status fields that are omitted, because the UI shows them in another form or they can be large."""
 _STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}

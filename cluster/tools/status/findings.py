@@ -9,6 +9,7 @@ from cluster.documents.stored_formats.releases import MUST_BE_DEPLOYED
 from cluster.foundation.humanize import counted, duration, moment, numbers, size
 from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD
+from cluster.tools.rpc.progress import combine, describe
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
@@ -114,10 +115,7 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         yield finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
     for warning in incomplete_replicas.warnings(model):
         yield finding("warning", *warning)
-    for node in dict.fromkeys(row["node_id"] for row in data.get("index_builds", ())):
-        done = {row["shard"]: row["documents"] for row in data["index_builds"] if row["node_id"] == node}
-        text = f"{node} is building the indexes of {numbers(sorted(done))}: {counted(sum(done.values()), 'document')} so far"
-        yield finding("note", "index_builds", text, "before you restart another node: moot status --wait-healthy")
+    yield from _background_work(data)
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
         yield finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
@@ -127,6 +125,19 @@ def _stored_data(model: ClusterModel) -> Iterator[Finding]:
         yield finding("warning", "suspended", row["what"], moot("space show", row["space"]))
     for texts in failure_warnings(data.get("failing_spaces", ())):
         yield finding("warning", "failed_commands", *texts)
+
+
+def _background_work(data: dict[str, Any]) -> Iterator[Finding]:
+    for node in dict.fromkeys(row["node_id"] for row in data.get("index_builds", ())):
+        builds = [row for row in data["index_builds"] if row["node_id"] == node]
+        state = f"{counted(sum(row['documents'] for row in builds), 'document')} so far"
+        if progress := combine(row.get("progress") for row in builds):
+            state = describe(progress, "document")
+        text = f"{node} is building the indexes of {numbers(sorted(row['shard'] for row in builds))}: {state}"
+        yield finding("note", "index_builds", text, "before you restart another node: moot status --wait-healthy")
+    for row in data.get("upgrades", ()):
+        state = describe(row["progress"], "document")
+        yield finding("note", "upgrades", f"{row['space']} is being upgraded, so its queries are incomplete: {state}")
 
 
 def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:

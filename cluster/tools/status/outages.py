@@ -9,6 +9,7 @@ from cluster.foundation.humanize import counted, duration, natural_order, number
 from cluster.foundation.suggestions import moot
 from cluster.ids import NodeId, is_router, name_of
 from cluster.node.transport.peer import Refusal
+from cluster.tools.rpc.progress import combine, describe
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status import remedies
 from cluster.tools.status.finding import Finding, finding
@@ -208,8 +209,10 @@ def replay_progress(rows: Sequence[Row]) -> str:
     """Describe rows of `replicas_replaying`."""
     nodes = sorted({row["node_id"] for row in rows}, key=natural_order)
     left = counted(sum(row["commit_index"] - row["applied_index"] for row in rows), "entry", "entries")
+    progress = combine(row.get("progress") for row in rows)
+    state = describe(progress, "entry", "entries") if progress else f"{left} left"
     shards = numbers(sorted({row["shard"] for row in rows}))
-    return f"{', '.join(nodes)} {'is' if len(nodes) == 1 else 'are'} replaying the log of {shards}: {left} left"
+    return f"{', '.join(nodes)} {'is' if len(nodes) == 1 else 'are'} replaying the log of {shards}: {state}"
 
 
 def _blocked_links(links: Sequence[Row]) -> Iterator[Finding]:

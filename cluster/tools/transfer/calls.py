@@ -48,15 +48,17 @@ class Consents:
 class Report:
     """The running totals of a transfer. Problems are passed on instead of stored, because there can be any number of them.
 
-    on_progress: receives the number of documents that have been handled.
+    on_progress: receives the number of documents that have been handled, and `total`.
     on_note: receives warnings and assumptions about the input.
+    total: the number of rows that an import has counted in its file, if it has.
     existing: the number of documents that an import found already present.
     held: the documents that an import has skipped because they need consent, by key. They do not count as problems.
     """
 
     on_problem: Callable[[Problem], None]
-    on_progress: Callable[[int], None] = lambda count: None
+    on_progress: Callable[[int, int | None], None] = lambda count, total: None
     on_note: Callable[[str], None] = lambda text: None
+    total: int | None = None
     transferred: int = 0
     existing: int = 0
     problems: int = 0
@@ -69,7 +71,7 @@ class Report:
         self.on_problem(Problem(line, key, cause))
 
     def show_progress(self) -> None:
-        self.on_progress(self.transferred + self.existing + self.problems)
+        self.on_progress(self.transferred + self.existing + self.problems, self.total)
 
 
 def refusal_of(plan: Plan) -> str:

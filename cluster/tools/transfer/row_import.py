@@ -91,7 +91,7 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
     if options.dry_run and any(each.may_need_verdicts for _, each in versions):
         report.on_note("a dry run cannot consult other documents' policies, so the constructor may still refuse rows")
     source = _Source(text, options, [each for _, each in versions], report.on_note)
-    source.settle_conventions(class_of)
+    report.total = source.settle_conventions(class_of)
     batches = ImportBatcher(admin, space, report, dry_run=options.dry_run)
     with closing(_SeenKeys()) as seen:
         async with batches:
@@ -187,15 +187,18 @@ class _Source:
             columns.key_fills_field = True
             self._note(f"line {first}: the key is also stored in {name!r}; use --ignore {KEY} if that is wrong")
 
-    def settle_conventions(self, class_of: Callable[[str], _Class]) -> None:
-        """Make the first pass, which ignores invalid rows and values."""
+    def settle_conventions(self, class_of: Callable[[str], _Class]) -> int:
+        """Make the first pass, which ignores invalid rows and values. Return the number of rows."""
+        count = 0
         for row in self.rows():
+            count += 1
             with suppress(RejectedError):
                 target = class_of(self.key_of(row))
                 for name, value in self._match(row, target).items():
                     with suppress(*INVALID):
                         self._values.convert(row.line, target.targets[name], value)
         self._conventions.settle(self._note, is_header_quoted=self.header is not None and self.header.is_quoted)
+        return count
 
     def key_of(self, row: Row) -> str:
         """Return a row's key. Raises RejectedError, also for a malformed row."""

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.session.operations import Counted, Found
 from tests.cli.printed_rows import rows_in
@@ -41,6 +41,20 @@ def test_a_watch_of_an_aggregate_refuses_an_index_and_a_needless_scope(cluster, 
     cluster.aggregate = refuse
     cluster.query = streaming(SimpleNamespace(view={"complete": True, "documents": 0, "left_out": 0, "value": {}}))
     assert cluster.moot(f"space aggregate games {words} --watch").code == code
+
+
+def test_an_incomplete_query_shows_the_progress_of_the_upgrade_if_it_can(cluster):
+    parts = [("games", 10, 40, 9_000), ("games", 60, 60, 0), ("other", 1, 2, 5)]
+    upgrades = [
+        {"space": space, "progress": dict(zip(("done", "total", "remaining_ms"), rest, strict=True))} for space, *rest in parts
+    ]
+    cluster.aggregate = returning(Counted(False, 3, 0, {}))
+    cluster.answers["GetStatus"]["upgrades"] = upgrades
+    assert cluster.moot("space aggregate games Board").out.endswith("background: 70 of 100 documents, about 9.0 s left\n")
+
+    cluster.answers["GetStatus"] = PermissionDenied("only for observers")
+    done = cluster.moot("space aggregate games Board")
+    assert (done.code, "background" in done.out) == (Exit.DONE, False)
 
 
 def test_found_documents_have_a_column_for_each_field(cluster):

@@ -5,7 +5,7 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind
 from cluster.ids import ShardId
-from cluster.shard.indexes import indexer
+from cluster.shard.indexes import build_size, indexer
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence import split_data
 from cluster.shard.reads.outdated import OutdatedDocuments
@@ -78,6 +78,23 @@ def test_a_corrupt_index_is_rebuilt(kind, finder):
     check(client, NUMBERS | changed)
     replica = client.node.core.replicas[SHARD]
     assert (replica.cache.indexer.failures, bool(replica.health.damaged)) == (1, False)
+
+
+def test_a_build_knows_its_total_before_it_ends(monkeypatch):
+    _, client = indexed()
+    monkeypatch.setattr(build_size, "COUNTED_PER_BUILT", 3)
+    advance, seen = build_size.BuildSize.advance, []
+
+    def observe(size, *arguments):
+        advance(size, *arguments)
+        seen.append((size.done, size.total))
+
+    monkeypatch.setattr(build_size.BuildSize, "advance", observe)
+    corrupt(client.node, "N")
+    check(client, NUMBERS)
+    count = len(KEYS)
+    assert seen[:count] == [(done, count if 1 + 3 * done > count else None) for done in range(1, count + 1)]
+    assert not client.node.core.replicas[SHARD].cache.indexer.sizes
 
 
 @pytest.mark.slow

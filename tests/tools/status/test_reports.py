@@ -123,6 +123,16 @@ def test_requests_wait_only_for_the_replay_of_a_leader(leads, suffix):
     assert about("replay", data) == [f"n1 is replaying the log of shard 2: 4 entries left{suffix}"]
 
 
+def test_background_work_is_described_by_its_sums_and_by_the_part_that_takes_longest():
+    parts = [{"done": 1, "total": 4, "remaining_ms": 3_000}, {"done": 2, "total": 6, "remaining_ms": 5_000}]
+    shared = {"node_id": "n1", "applied_index": 6, "commit_index": 10, "leads": False, "documents": 1}
+    rows = [shared | {"shard": shard, "progress": part} for shard, part in enumerate(parts, 1)]
+    upgrades = [{"space": "chat", "progress": parts[0] | {"remaining_ms": None}}]
+    data = cluster_of() | {"replicas_replaying": rows, "index_builds": rows, "upgrades": upgrades}
+    states = [text.partition(": ")[2] for topic in ("replay", "index_builds", "upgrades") for text in about(topic, data)]
+    assert states == ["3 of 10 entries, about 5.0 s left", "3 of 10 documents, about 5.0 s left", "1 of 4 documents"]
+
+
 def test_a_single_copy_is_described_in_the_singular():
     data = cluster_of() | {"copies": 1, "voter_sets": [{"voters": ["n1"], "outgoing": [], "shards": [0]}], "copies_wanted": 3}
     assert "there is only 1 copy of some shards, not 3" in about("copies", data)

@@ -58,7 +58,10 @@ async def imported(deployments, **options):
     notes = []
     problems = []
     text = as_text(io.BytesIO(b"key,size\na,1\nb,0\n"), "", notes.append)
-    await import_rows(admin, "tickets", text, RowOptions(**options), Report(problems.append, on_note=notes.append))
+    shown = []
+    report = Report(problems.append, lambda *progress: shown.append(progress), notes.append)
+    await import_rows(admin, "tickets", text, RowOptions(**options), report)
+    assert shown[-1] == (2, 2), "the progress has the number of rows as its total"
     return notes, problems
 
 

@@ -12,10 +12,12 @@ from typing import Final
 
 from cluster.errors import StorageDamaged
 from cluster.ids import NodeId, ShardId
-from cluster.node.admin.context import Row, in_pieces
+from cluster.node.admin.context import Row, in_pieces, progress_row
+from cluster.node.core import housekeeping
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.snapshot.missing import missing_from
 from cluster.shard.files.state import Files
+from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.placement.tolerance import Voters
 from cluster.shard.replica import ShardReplica
 
@@ -67,5 +69,14 @@ async def index_builds(core: NodeCore) -> list[Row]:
         if spaces := replica.cache.indexer.building:
             with suppress(StorageDamaged):  # the build reads the same value, and starts over
                 documents = sum(replica.cache.indexer.store(space).census(replica.shard.end).codes.total() for space in spaces)
-                rows.append({"shard_id": replica.id, "documents": documents})
+                rows.append({"shard_id": replica.id, "documents": documents, "progress": _progress(replica.cache.indexer)})
     return rows
+
+
+def _progress(indexer: Indexer) -> Row | None:
+    """Return `IndexBuild.progress`."""
+    totals = [size.total for size in indexer.sizes.values() if size.total is not None]
+    if len(totals) < len({*indexer.building, *indexer.sizes}):
+        return None
+    done = sum(size.done for size in indexer.sizes.values())
+    return progress_row(done, sum(totals), indexer.rounds * housekeeping.EVERY_MS)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import math
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
-from cluster.node.admin.context import AdminContext, Row
+from cluster.node.admin.context import AdminContext, Row, progress_row
 from cluster.shard.faults.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
@@ -16,12 +16,19 @@ from cluster.shard.split import is_copying
 
 def replaying_replicas(context: AdminContext) -> list[Row]:
     """Return `GetStatusResponse.replicas_replaying`."""
-    started_ms = context.wall_ms() - (context.monotonic_ms() - context.started_ms)
-    return [
-        {"shard_id": each.id, "applied_index": each.applied, "commit_index": each.raft.commit_index, "leads": each.leads}
-        for each in context.core.replicas.values()
-        if _has_backlog(each) and (is_copying(each) or _is_old(each, LogIndex(each.applied + 1), started_ms))
-    ]
+    uptime_ms = context.monotonic_ms() - context.started_ms
+    started_ms = context.wall_ms() - uptime_ms
+    rows = []
+    for replica in filter(_has_backlog, context.core.replicas.values()):
+        term, time_ms = _next_entry(replica)
+        commit = replica.raft.commit_index
+        row: Row = {"shard_id": replica.id, "applied_index": replica.applied, "commit_index": commit, "leads": replica.leads}
+        if time_ms < started_ms:
+            first = min(replica.stored.opened_at, replica.applied)
+            rows.append(row | {"progress": progress_row(replica.applied - first, commit - first, uptime_ms)})
+        elif term < replica.raft.term or is_copying(replica):  # any other backlog is load, which admission control bounds
+            rows.append(row)
+    return rows
 
 
 def _has_backlog(replica: ShardReplica) -> bool:
@@ -36,15 +43,14 @@ def _has_backlog(replica: ShardReplica) -> bool:
     return health.may_apply or health.after(HealthEvent.RETRY).may_apply
 
 
-def _is_old(replica: ShardReplica, index: LogIndex, started_ms: float) -> bool:
-    """Return whether an entry was logged before the current term, or before this process started.
-
-    A backlog of later entries is ordinary load, which admission control bounds.
-    """
-    with suppress(StorageDamaged):  # apply finds this too, and halts
+def _next_entry(replica: ShardReplica) -> tuple[float, float]:
+    """Return the term and the timestamp of the entry that a replica applies next. Each is infinite if it is unknown."""
+    index = LogIndex(replica.applied + 1)
+    try:
         run = replica.raft.entries(index, index, 0)[0]
         payload = run.payloads[0]
-        if run.term < replica.raft.term:
-            return True
-        return bool(payload) and payload[0] != SPLIT_MARK and entry_time_ms(payload) < started_ms
-    return False
+        if not payload or payload[0] == SPLIT_MARK:
+            return run.term, math.inf
+        return run.term, entry_time_ms(payload)
+    except StorageDamaged:  # apply finds this too, and halts
+        return math.inf, math.inf

@@ -4,6 +4,7 @@ deployments.py        deploys the code of spaces
 rollback.py           rolls a space back to its previous code
 commits.py            looks up deployed code, and commits deployments
 restamps.py           moves the code of a space to the current bundle format
+upgrades.py           reports the progress of background upgrades
 searches.py           searches documents for the handlers and fields that a deployment would remove
 links.py              finds the links between spaces that a deployment would break
 documents.py          reads the history of a document, and inspects, repairs, thaws or erases it

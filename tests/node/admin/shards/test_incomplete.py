@@ -41,9 +41,14 @@ async def test_the_child_of_a_split_is_complete_while_a_healthy_local_parent_han
 
 
 async def test_an_index_build_is_reported_with_the_documents_that_it_has_covered():
-    def make_builder(shard, spaces):
+    def make_builder(shard, spaces, **sizes):
         store = Stub(census=lambda end: Stub(codes=Counter(old=2, new=1)))
-        return Stub(id=shard, shard=Stub(end=9), cache=Stub(indexer=Stub(building=spaces, store=lambda space: store)))
+        indexer = Stub(building=spaces, store=lambda space: store, sizes=sizes, rounds=2)
+        return Stub(id=shard, shard=Stub(end=9), cache=Stub(indexer=indexer))
 
-    core = make_core(make_builder(1, ()), make_builder(2, ("a", "b")))
-    assert await index_builds(core) == [{"shard_id": 2, "documents": 6}]
+    counted = Stub(done=3, total=9)
+    core = make_core(make_builder(1, ()), make_builder(2, ("a", "b"), a=counted), make_builder(3, ("a",), a=counted))
+    assert await index_builds(core) == [
+        {"shard_id": 2, "documents": 6, "progress": None},
+        {"shard_id": 3, "documents": 3, "progress": {"done": 3, "total": 9, "remaining_ms": 4_000}},
+    ]

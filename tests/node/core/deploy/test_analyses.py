@@ -102,6 +102,8 @@ def test_a_replica_that_waits_for_code_is_replaying_only_if_the_entries_predate_
     clocks = {"wall_ms": lambda: world.wall_ms, "monotonic_ms": lambda: world.now_ms, "started_ms": started_ms}
     context = SimpleNamespace(core=node.core, **clocks)
     assert (shard in [row["shard_id"] for row in replaying_replicas(context)]) == restarts
+    for row in replaying_replicas(context):
+        assert row["progress"]["total"] - row["progress"]["done"] == row["commit_index"] - row["applied_index"]
     cluster.analyse(node)
     world.run_until(lambda: not replaying_replicas(context))
 
