@@ -20,6 +20,7 @@ from cluster.errors import StorageDamaged, StorageError, StorageFull
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import DocumentId, LogIndex, NodeId, ShardId, Term
+from cluster.node.core import driver
 from cluster.node.core.clients.routes import Routes
 from cluster.node.core.inbox import Inbox
 from cluster.node.core.outbox import Ready
@@ -36,7 +37,6 @@ from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Batch, Engine, Family
 from cluster.shard.storage.log import ShardLog, _prefix_and_seed
 from cluster.shard.storage.wal import recovery as wal_recovery
-from cluster.simulate import driver
 
 MUTANTS, mutant = collector()
 

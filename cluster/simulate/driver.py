@@ -1,8 +1,6 @@
-"""Drives the node core of a simulated node in the same order as a real node's event loop.
+"""Drives the node core of a simulated node through the same turn as a real node's (`cluster.node.core.driver`).
 
-A turn follows the order of `cluster.node.loop`: step, send, write, deliver, sync, apply, and then send, write and deliver
-again. A node without peers follows `cluster.node.core.single_node`. The clocks, the network and the sync latency differ between
-simulations, and are passed in as functions.
+The clocks, the network and the sync latency differ between simulations, and are passed in as functions.
 """
 
 from __future__ import annotations
@@ -11,16 +9,14 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import NamedTuple
 
-from cluster.foundation.session.operations import Delta, Operation, Reply
+from cluster.foundation.session.operations import Operation
 from cluster.ids import NodeId
+from cluster.node.core.driver import Driver, Frame
 from cluster.node.core.node_core import NodeCore
 from cluster.node.core.outbox import Ready
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.single_node import run_alone
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.memory import MemoryEngine
-
-Deliver = Callable[[list[Reply | Delta]], None]
 
 
 class Point(StrEnum):
@@ -57,12 +53,13 @@ class Sync(NamedTuple):
     batches: int
 
 
-class CoreDriver:
+class CoreDriver(Driver):
     """The event loop of one simulated process from start to crash. It connects a node core to storage, peers and clients.
 
     now_ms, wall_ms: the monotonic clock and the wall clock.
     send: sends a frame to a peer. Returns False if the transport rejects it.
-    start_sync: called when a sync begins. It must call `finish_sync`, immediately or later.
+    start_sync: called when a sync begins. It must call `finish_sync`, immediately or later. Without it, syncs are inline.
+    wake: called when the driver needs a turn that `busy` does not announce.
     passed: called at each `Point`. If it raises an exception, the turn ends there, as in a crash.
     """
 
@@ -75,100 +72,30 @@ class CoreDriver:
         wall_ms: Callable[[], int],
         send: Callable[[NodeId, Lane, bytes], bool] = lambda receiver, lane, frame: True,
         start_sync: Callable[[], None] | None = None,
+        wake: Callable[[], None] = lambda: None,
         passed: Callable[[Point], None] = lambda point: None,
     ) -> None:
-        self.core = core
+        super().__init__(core, now_ms, wall_ms)
         self.engine = engine
         self.syncing: Sync | None = None
-        self._now_ms = now_ms
-        self._wall_ms = wall_ms
-        self._send = send
-        self._start_sync = start_sync or self.finish_sync
+        self._transmit = send
+        self._on_sync = start_sync
+        self._wake = wake
         self._passed = passed
-        self._streams: dict[int, Deliver] = {}
-
-    # -- the turn ----------------------------------------------------------------------------------------------------
-
-    @property
-    def busy(self) -> bool:
-        """Whether another turn has work to do without new input."""
-        return self.core.busy or (self.core.needs_sync and self.syncing is None)
 
     def turn(self) -> None:
         """Run one turn."""
-        core = self.core
-        if core.has_unwritten:
-            self.carry_out(core.flush(self._now_ms()))
-
-        if not core.peers and self.syncing is None and self._start_sync == self.finish_sync:
-            self._turn_alone()
-            return
-
-        output = core.step(self._now_ms(), self._wall_ms())
-        self._passed(STEPPED)
-        self.carry_out(output)
-
-        if core.needs_sync and self.syncing is None:
-            self.syncing = Sync(core.written, self.engine.batches_written)
-            self._start_sync()
-
-        self._passed(APPLYING)
-        output = core.apply(self._now_ms())
-        self._passed(APPLIED)
-        self.carry_out(output)
-
-    def _turn_alone(self) -> None:
-        """See `cluster.node.core.single_node`."""
-
-        def write(batch: Batch) -> None:
-            self.engine.write(batch)
-            self._passed(WRITTEN)
-
-        held, needs_sync = run_alone(self.core, lambda step: step(self._now_ms()), self._wall_ms, write, lambda: False)
-        if needs_sync:
-            self.engine.sync()
-            self._passed(SYNCED)
-        self.carry_out(held)
+        self._drive(self._now_ms())
 
     def finish_sync(self) -> None:
         """Complete the sync in progress, and release the output that was waiting for it."""
         assert self.syncing is not None
         sync = self.syncing
         self.syncing = None
+        self.is_syncing = False
         self.engine.sync_through(sync.batches)
         self._passed(SYNCED)
-        output = self.core.on_persisted(sync.write, self._now_ms())
-        self._passed(SYNCED)
-        self.carry_out(output)
-
-    def carry_out(self, output: Ready) -> None:
-        """Send the frames, write the batch, and deliver the events of an output.
-
-        Frames can be sent before the write, because those that depend on it come from `NodeCore.on_persisted`. As on a real
-        node, once a frame is rejected, the remaining frames for its lane are dropped.
-        """
-        refused: set[tuple[NodeId, Lane]] = set()
-        for receiver, lane, frame in output.frames:
-            if (receiver, lane) not in refused and not self._send(receiver, lane, frame):
-                refused.add((receiver, lane))
-                self.core.network.on_frame_lost(receiver, lane, self._now_ms())
-            self._passed(SENDING)
-        self._passed(SENT)
-        if output.write and output.batch:
-            self.engine.write(output.batch)
-            self._passed(WRITTEN)
-        for stream, events in output.deliveries:
-            deliver = self._streams.get(stream)
-            if deliver is not None:
-                deliver(events)
-
-    # -- clients -----------------------------------------------------------------------------------------------------
-
-    def open_stream(self, deliver: Deliver) -> int:
-        """Open a client's stream. Its replies and deltas go to `deliver`."""
-        stream = self.core.clients.streams.open()
-        self._streams[stream] = deliver
-        return stream
+        self.carry_out(self._persisted(sync.write))
 
     def submit(self, stream: int, operations: list[Operation], grants: list[tuple[int, int]]) -> None:
         """Submit the content of one client frame. grants: (watch, credit bytes) pairs. Ignored if the stream is closed."""
@@ -179,7 +106,61 @@ class CoreDriver:
         if operations:
             self.core.submit(stream, operations, self._now_ms())
 
-    def close_stream(self, stream: int) -> None:
-        """Close a client's stream, if it is open."""
-        if self._streams.pop(stream, None) is not None:
-            self.core.clients.close_stream(stream)
+    # -- the simulated I/O -------------------------------------------------------------------------------------------
+
+    def wake(self) -> None:
+        self._wake()
+
+    def write(self, batch: Batch) -> None:
+        self.engine.write(batch)
+        self._passed(WRITTEN)
+
+    def _compute(self, step: Callable[[float], Ready]) -> Ready:
+        return step(self._now_ms())
+
+    def _send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
+        return self._transmit(node, lane, frame)
+
+    @property
+    def _syncs_inline(self) -> bool:
+        return self._on_sync is None
+
+    def _sync(self) -> None:
+        self.engine.sync()
+        self._passed(SYNCED)
+
+    def _start_sync(self, write: int) -> None:
+        assert self._on_sync is not None, "syncs are inline otherwise"
+        self.syncing = Sync(write, self.engine.batches_written)
+        self._on_sync()
+
+    # -- the remaining points of a turn ------------------------------------------------------------------------------
+
+    def _step(self) -> Ready:
+        output = super()._step()
+        self._passed(STEPPED)
+        return output
+
+    def _persisted(self, write: int) -> Ready:
+        output = super()._persisted(write)
+        self._passed(SYNCED)
+        return output
+
+    def _apply(self) -> Ready:
+        self._passed(APPLYING)
+        output = super()._apply()
+        self._passed(APPLIED)
+        return output
+
+    def carry_out(self, output: Ready) -> None:
+        if not output.frames:
+            self._passed(SENT)
+        super().carry_out(output)
+
+    def _send_all(self, frames: list[Frame]) -> None:
+        super()._send_all(frames)
+        self._passed(SENT)
+
+    def _offer(self, frame: Frame, refused: set[tuple[NodeId, Lane]]) -> None:
+        super()._offer(frame, refused)
+        self._passed(SENDING)

@@ -48,7 +48,7 @@ async def test_an_exception_in_a_delivery_fails_only_that_stream() -> None:
     core.clients.streams.open.side_effect = [1, 2]
     loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, fatal, MagicMock(), MagicMock())
     failing, other = loop.open_stream(MagicMock(side_effect=error)), loop.open_stream(delivered.extend)
-    loop._carry_out(Ready(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
+    loop.carry_out(Ready(deliveries=[(failing, [Reply(1)]), (other, [Reply(2)])]))
     loop.stop()
     core.clients.streams.fail.assert_called_once_with(failing, error, [Reply(1)])
     assert delivered == [Reply(2)]

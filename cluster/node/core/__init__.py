@@ -2,6 +2,7 @@
 
 node_core.py        the turn and its order
 subsystems/         groups the components below into the subsystems of `NodeCore`, and orders the background tasks
+driver.py           the order of the I/O around each turn, for real and simulated nodes
 single_node.py      the turn of a single-node cluster
 context.py          state that the components share
 containment.py      decides whether the node survives an unexpected exception
