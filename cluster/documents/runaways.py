@@ -58,6 +58,13 @@ def is_authors(frame: FrameType) -> bool:
     return "@meter" in frame.f_builtins
 
 
+def runs_authors_code(frame: FrameType | None) -> bool:
+    """Whether any frame of a stack runs the author's code. frame: its innermost frame."""
+    while frame is not None and not is_authors(frame):
+        frame = frame.f_back
+    return frame is not None
+
+
 def halt_for(fault: BaseException, what: str) -> ApplyHalted:
     """Convert one of `FAULTS` to a Runaway, or to ApplyHalted if the interpreter or the engine is at fault.
 

@@ -68,7 +68,7 @@ def _thaw_retired(now_ms: float) -> None:
         retired = _retired.popleft()
         if roots := [root for reference in retired.roots if (root := reference()) is not None]:
             if now_ms >= retired.due_ms:
-                _thaw(_nearest(roots, retired.objects_max))
+                thaw(_nearest(roots, retired.objects_max))
                 retired.due_ms = now_ms + retired.delay_ms
                 retired.delay_ms = min(2 * retired.delay_ms, RETRY_MS_MAX)
             _retired.append(retired)
@@ -102,7 +102,7 @@ def _is_boundary(value: Any, items_max: int) -> bool:
     return issubclass(kind, ast.AST)
 
 
-def _thaw(objects: list[object]) -> None:
+def thaw(objects: list[object]) -> None:
     """Move objects to the young generation. `gc.unfreeze` can only move all of them."""
     addresses = list(map(id, objects))
     # No bytecode runs between the two calls, so no other thread can track an object in between, which would be fatal.

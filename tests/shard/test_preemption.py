@@ -79,6 +79,19 @@ def test_a_run_that_pauses_again_goes_behind_the_others(cluster, replica):
     assert list(scheduler.busy) == [second, first]
 
 
+def test_only_the_largest_run_gets_slices_while_the_others_exceed_the_memory_budget(cluster, replica, monkeypatch):
+    cluster.client().submit(Kind.SEND, "b", "halt")
+    scheduler = replica.services.scheduler
+    cluster.world.run_until(lambda: len(scheduler.busy) == 2)
+    first, second = scheduler.busy
+    first.fiber.memory_bytes = 100
+    second.fiber.memory_bytes = 101
+    for bytes_max, expected in ((100, first), (99, second)):
+        monkeypatch.setattr(PAUSED_WORK, "bytes_max", bytes_max)
+        scheduler.grant_slice()
+        assert scheduler.granted is expected
+
+
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_finished_command_is_stored_and_answered_once(cluster, replica, leads):
     scheduler = replica.services.scheduler

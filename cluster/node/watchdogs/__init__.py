@@ -11,5 +11,6 @@ power_loss.py        detects whether the machine went down while the node was ru
 disk_space.py        restricts writes as the disk fills up
 open_files.py        budgets the process's file descriptors
 gc_schedule.py       schedules garbage collections between turns
+run_garbage.py       frees the reference cycles of paused runs when they end
 allocator.py         returns freed memory to the operating system
 """

@@ -21,7 +21,7 @@ from typing import Final
 import psutil
 
 from cluster.documents.meter import METER
-from cluster.documents.runaways import Interrupt, is_authors
+from cluster.documents.runaways import Interrupt, runs_authors_code
 
 LOOK_MS: Final = 50
 STEP_MS: Final = 0.008
@@ -52,7 +52,7 @@ class RunawayGuard:
     ) -> None:
         process = psutil.Process()
         self._time_ms = time_ms
-        self._memory_bytes = memory_bytes
+        self.memory_bytes = memory_bytes
         self._stuck_s = stuck_ms / 1000
         self._cpu_s = cpu_s
         self._resident_bytes = resident_bytes or (lambda: process.memory_info().rss)
@@ -127,17 +127,17 @@ class RunawayGuard:
         if not METER.runs or not METER.patience or METER.is_uncounted:
             return
         # Moot's own code around a handler gets twice the limit, so that it is not interrupted during cleanup.
-        patience = METER.patience if _runs_authors_code(frame) else 2 * METER.patience
+        patience = METER.patience if runs_authors_code(frame) else 2 * METER.patience
         if (series := METER.series) is not None:
             series.cpu_ms += since_ms  # the runs of a series are too short to measure individually
             if series.cpu_ms > self._time_ms * patience + (series.steps + METER.steps_charged) * STEP_MS:
                 METER.interrupt(Interrupt("time"))
-        resident = self._resident()
+        resident = self.resident()
         run, began_s, before = self._first_look
         if run != METER.run:
             self._first_look = METER.run, cpu_s, resident
             return
-        if resident - before > self._memory_bytes * patience:
+        if resident - before > self.memory_bytes * patience:
             METER.interrupt(Interrupt("memory"))
         if (cpu_s - began_s) * 1000 + LOOK_MS > self._time_ms * patience + METER.steps_charged * STEP_MS:
             METER.interrupt(Interrupt("time"))
@@ -148,7 +148,7 @@ class RunawayGuard:
         is_measured = METER.runs and run == METER.run
         grown = 0
         if is_measured:
-            grown = self._resident() - before
+            grown = self.resident() - before
         looked_s = self._looked_s
         stopped_s = self._cpu_s()
         self._first_look = _NO_RUN, began_s, before
@@ -157,20 +157,15 @@ class RunawayGuard:
             others_s = self._cpu_s() - stopped_s
             self._looked_s = looked_s + others_s
             if is_measured:
-                self._first_look = METER.run, began_s + others_s, self._resident() - grown
+                self._first_look = METER.run, began_s + others_s, self.resident() - grown
             else:
                 self._first_look = _NO_RUN, began_s, before
 
         return restore
 
-    def _resident(self) -> int:
+    def resident(self) -> int:
+        """Return the resident memory of the process."""
         try:
             return self._resident_bytes()
         except (OSError, psutil.Error):  # a node that is out of file descriptors can still serve
             return self._first_look[2]
-
-
-def _runs_authors_code(frame: FrameType | None) -> bool:
-    while frame is not None and not is_authors(frame):
-        frame = frame.f_back
-    return frame is not None

@@ -17,7 +17,7 @@ from cluster.foundation.session.operations import Cause
 from cluster.ids import Name, ShardId
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
-from cluster.shard.scheduling.scheduler import BUSY_MAX, Claimant, Scheduler, handler_of
+from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of
 
 NEXT_ENTRY: Final = "the next entry"
 SLOW_LANE: Final = "the slow lane"
@@ -175,8 +175,7 @@ class Clearances:
         if cost is None:
             return
         if cost.known and (expected_ms := cost.expected_ms(name[1], principal)) >= EXPENSIVE_MS:
-            is_crowded = 2 * len(self._scheduler.busy) >= BUSY_MAX  # the rest is for commands that pause unexpectedly
-            if is_crowded or self._scheduler.lane.due_ms(self._claimant, self._now_ms) > self._now_ms:
+            if self._scheduler.is_crowded or self._scheduler.lane.due_ms(self._claimant, self._now_ms) > self._now_ms:
                 raise self.must_wait(name, principal, Wait(SLOW_LANE, cost=cost))
             self._expected_ms = max(self._expected_ms, expected_ms)
         elif cost.room(self._now_ms) <= 0:

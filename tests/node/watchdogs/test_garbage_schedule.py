@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.node.watchdogs import gc_schedule
+from cluster.node.watchdogs import gc_schedule, run_garbage
 
 MIB = 1 << 20
 BOUND = 1024 * MIB
@@ -61,7 +61,7 @@ def heap(monkeypatch):
     monkeypatch.setattr(gc_schedule, "gc", heap)
     monkeypatch.setattr(gc_schedule, "resident_bytes", heap.resident_bytes)
     monkeypatch.setattr(gc_schedule, "release_free_memory", heap.release_free_memory)
-    monkeypatch.setattr(gc_schedule, "collect_young", lambda now_ms: None)
+    monkeypatch.setattr(run_garbage, "collect_young", lambda now_ms: None)
     monkeypatch.setattr(gc_schedule, "Thread", lambda target, **_: SimpleNamespace(start=target, is_alive=lambda: False))
     heap.collector.start(BOUND)
     return heap
@@ -124,29 +124,6 @@ def test_a_turn_frees_discarded_states_for_a_limited_time(heap, monkeypatch, por
     monkeypatch.setattr(gc_schedule, "time", clock)
     heap.collector.after_turn(0)
     assert len(discarded.waiting) == left
-
-
-def test_survivors_wait_for_paused_work_until_their_exact_number_reaches_the_bound(heap, monkeypatch) -> None:
-    collections = []
-    fibers = SimpleNamespace(paused=True)
-    monkeypatch.setattr(gc_schedule, "FIBERS", fibers)
-    monkeypatch.setattr(gc_schedule, "UNFROZEN_MAX", 10)
-    monkeypatch.setattr(gc_schedule, "collect_young", lambda now_ms: collections.append("freeze"))
-    heap.collect = lambda generation=None: collections.append("young" if generation == 0 else "unfrozen")
-
-    def turn(young, surviving):
-        heap.get_objects = lambda generation=None: [None] * (young if generation == 0 else surviving)
-        collections.clear()
-        heap.grow("live", 1, step=0)
-        return collections
-
-    assert turn(young=10, surviving=2) == ["young"]
-    assert turn(young=50, surviving=9) == ["young"]
-    assert turn(young=1, surviving=10) == ["young", "unfrozen", "freeze"]
-    assert turn(young=1, surviving=1) == ["young"]
-    fibers.paused = False
-    assert turn(young=1, surviving=2) == ["unfrozen", "freeze"]
-    assert turn(young=1, surviving=1) == ["freeze"]
 
 
 @pytest.mark.parametrize(

@@ -1,28 +1,27 @@
 """Tests that only long work pauses, and that the watchdogs follow a run across its pauses."""
 
-import gc
+import random
 import subprocess
 import sys
-import weakref
 
 import pytest
 
 from cluster.documents.discarded import DISCARDED
 from cluster.documents.fibers import FIBERS, Paused, pausable
 from cluster.documents.meter import METER, charge, pause_point
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.documents.quarantine import QUARANTINE
 from cluster.documents.runaways import Interrupt
 from cluster.documents.sandbox.author_builtins import step
 from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
-from cluster.node.watchdogs import gc_schedule
-from cluster.node.watchdogs.gc_schedule import GcScheduler
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
 from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, STEPS_PER_CHECK, TICK_MS, Preemption
 from cluster.node.watchdogs.runaway_guard import LOOK_MS, RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
-from tests.documents.pauses import paused, pausing
+from tests.documents.pauses import paused
 from tests.node.watchdogs.poison_command import COMMAND
+from tests.seeds import seeds
 
 MIB = 1 << 20
 UNIT_US = 250
@@ -236,33 +235,82 @@ def test_a_slice_checks_the_clock_once_in_many_steps(process):
     assert len(checks) == 1 + 4, "the tick reads the clock too"
 
 
-class Cycle:
-    def __init__(self):
-        self.own = self
+BUDGET = 25 * MIB
 
 
-@pytest.mark.parametrize(("unfrozen_max", "is_freed"), [(gc_schedule.UNFROZEN_MAX, True), (1, False)])
-def test_the_cycles_of_paused_work_are_not_frozen_up_to_a_bound(monkeypatch, unfrozen_max, is_freed):
+def start_large(process, size, later=0, units=200):
+    """Start a run that allocates `size` bytes before any tick, and `later` in each unit. Return its fiber, if it pauses."""
+
     @pausable
     def work():
-        cycle = Cycle()
-        pause_point()
-        return weakref.ref(cycle)
+        METER.patience = 0.0
+        process.resident += size
+        process.command(units, later)
+        process.resident -= size + units * later
 
-    monkeypatch.setattr(gc_schedule, "UNFROZEN_MAX", unfrozen_max)
-    collector = GcScheduler()
-    collector.start(1 << 50)
     try:
-        with pausing():
-            fiber = paused(work)
-            collector.after_turn(0)
-            FIBERS.resume(fiber)
-            collector.after_turn(100)
-        assert (fiber.outcome()() is None) == is_freed
-        assert len(gc.get_objects()) < 100, "everything else is frozen"
+        FIBERS.run(work)
+    except Paused as pause:
+        return pause.fiber
     finally:
-        collector.stop()
-        gc.unfreeze()
+        METER.patience = 1.0
+    return None
+
+
+def test_a_run_is_charged_for_the_memory_of_its_own_slices(process):
+    process.use(LOOK_MS * 1000 // UNIT_US, MIB)
+    process.use(LOOK_MS * 1000 // UNIT_US)
+    fiber = start_large(process, 10 * MIB)
+    process.resident += 50 * MIB
+    FIBERS.resume(fiber)
+    assert fiber.memory_bytes == 10 * MIB
+    process.finish(fiber)
+    assert start_large(process, 7 * MIB).memory_bytes == 7 * MIB, "it may use the memory that the first has freed"
+
+
+def test_a_large_run_pauses_only_if_the_budget_has_room_for_all_but_the_largest(process):
+    assert start_large(process, 10 * MIB)
+    assert not PAUSED_WORK.is_full
+    assert start_large(process, 4 * BUDGET)
+    assert PAUSED_WORK.is_full
+    assert [bool(start_large(process, size * MIB)) for size in (16, 15, 1)] == [False, True, False]
+    assert start_large(process, MIB // 2), "a small run always pauses"
+
+
+@pytest.mark.parametrize("seed", seeds(range(3)))
+def test_runs_that_grow_while_paused_share_one_budget_and_all_end(process, seed):
+    source = random.Random(seed)
+    largest = 2 * BUDGET
+    small = start_large(process, 0, units=2_000)
+    started = [start_large(process, source.randrange(MIB), source.randrange(largest // 400), 400) for _ in range(12)]
+    waiting = [small, *filter(None, started)]
+    assert len(waiting) > 8
+    peak = 0
+    while waiting:
+        chosen = PAUSED_WORK.choose(waiting)
+        assert small not in waiting[:chosen], "a small run is never passed over"
+        fiber = waiting.pop(chosen)
+        if not FIBERS.resume(fiber):
+            waiting.append(fiber)
+        peak = max(peak, process.resident)
+    assert BUDGET < peak < BUDGET + largest + 13 * MIB
+
+
+def test_the_largest_run_waits_for_no_other_while_the_budget_is_exceeded(process):
+    seen = []
+
+    @pausable
+    def work():
+        process.resident += 2 * BUDGET
+        process.command(40)
+        seen.append(PAUSED_WORK.stands_still)
+
+    process.finish(paused(work))
+    other = start_large(process, 0)
+    fiber = paused(work)
+    other.memory_bytes = BUDGET + 1
+    process.finish(fiber)
+    assert seen == [False, True]
 
 
 REAL_TIMER = """

@@ -2,6 +2,8 @@
 
 import pytest
 
+from cluster.documents.fibers import FIBERS, Fiber
+from cluster.documents.paused_work import PAUSED_WORK
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Clearances, MustWait
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
@@ -30,6 +32,16 @@ def waits_for(clearances, key, channel):
 @pytest.mark.parametrize(("busy", "reason"), [(BUSY_MAX // 2 - 1, None), (BUSY_MAX // 2, SLOW_LANE)])
 def test_no_slow_command_is_proposed_while_half_of_the_pauses_are_in_use(scheduler, busy, reason):
     scheduler.busy = dict.fromkeys(range(busy))
+    clearances = Clearances(scheduler, 1, lambda name: None, lambda name: None)
+    assert (waits_for(clearances, "a", "report"), waits_for(clearances, "b", "add")) == (reason, None)
+
+
+@pytest.mark.parametrize(("memory_bytes", "reason"), [(100, None), (101, SLOW_LANE)])
+def test_no_slow_command_is_proposed_while_paused_runs_fill_their_memory(scheduler, monkeypatch, memory_bytes, reason):
+    fiber = Fiber()
+    fiber.memory_bytes = memory_bytes
+    monkeypatch.setattr(FIBERS, "paused", {fiber: None})
+    monkeypatch.setattr(PAUSED_WORK, "bytes_max", 100)
     clearances = Clearances(scheduler, 1, lambda name: None, lambda name: None)
     assert (waits_for(clearances, "a", "report"), waits_for(clearances, "b", "add")) == (reason, None)
 
