@@ -5,6 +5,9 @@ only while the node's loop turns. If the node blocks until the run ends, the run
 """
 
 import asyncio
+import gc
+import json
+import resource
 import sys
 import time
 from pathlib import Path
@@ -12,6 +15,7 @@ from pathlib import Path
 from cluster.documents.fibers import FIBERS, may_pause
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Interrupt, is_authors
+from cluster.node.watchdogs.gc_schedule import GcScheduler
 from cluster.node.watchdogs.preemption import Preemption
 from cluster.node.watchdogs.wasm_threads import WasmThreads
 from cluster.shard.model.document import LiveDocument
@@ -22,6 +26,9 @@ HOLD = "hold"
 INTERRUPT = "interrupt"
 """Interrupts the paused runs, as the guard does with a runaway."""
 RELEASE = ""
+MEASURE = "measure"
+"""Reports the memory once no work is paused."""
+MEMORY = "memory.json"
 SOURCE = "worker.py"
 """Other Python code, such as that of the system document, is never held."""
 SLICES_PER_TURN_MAX = 20
@@ -34,6 +41,7 @@ def install():
     pause = Preemption.pause
     serve = WasmThreads._serve
     load = LiveDocument.load
+    after_turn = GcScheduler.after_turn
 
     def pause_and_obey(preemption):
         pause(preemption)
@@ -50,20 +58,47 @@ def install():
             _obey()
         return live
 
+    def collect_and_obey(*arguments):
+        after_turn(*arguments)
+        if _read(Path(ORDER)) == MEASURE and not FIBERS.paused:
+            _write(Path(ORDER), RELEASE)
+            _write(Path(MEMORY), json.dumps(_measure()))
+
+    GcScheduler.after_turn = collect_and_obey
     Preemption.pause = pause_and_obey
     WasmThreads._serve = obey_and_serve
     LiveDocument.load = staticmethod(load_and_obey)
 
 
 def give_order(directory, order):
-    draft = directory / f"{ORDER}.new"
-    draft.write_text(order)
-    draft.rename(directory / ORDER)
+    _write(directory / ORDER, order)
 
 
 def count_held(directory):
     """Return the number of runs that a node has held so far."""
     return len(_read(directory / HELD))
+
+
+def read_memory(directory):
+    """Return a node's response to `MEASURE`, or None if it has not responded yet."""
+    return json.loads(_read(directory / MEMORY) or "null")
+
+
+def _measure():
+    """Return the peak of resident memory, and the number of the worker's objects that no collection of the node can free."""
+    METER.release()
+    gc.collect()
+    gc.unfreeze()
+    leaked = sum(type(each).__name__ == "Move" for each in gc.get_objects())
+    gc.freeze()
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return {"leaked": leaked, "peak_bytes": peak if sys.platform == "darwin" else peak << 10}
+
+
+def _write(path, text):
+    draft = path.with_suffix(".new")
+    draft.write_text(text)
+    draft.rename(path)
 
 
 def _read(path):

@@ -26,12 +26,13 @@ class Move:
         self.children: list[Move] = []
 
 def search() -> int:
+    ballast = list(range(BALLAST))
     moves = [Move(None)]
-    for number in range(MOVES):
+    for number in range(20_000):
         parent = moves[number // 3]
         moves.append(Move(parent))
         parent.children.append(moves[-1])
-    return 7
+    return 7 + 0 * len(ballast)
 
 class Worker(Document, version=VERSION):
     gate = anyone
@@ -50,7 +51,7 @@ class Worker(Document, version=VERSION):
     @read.view
     def checksum(self) -> int:
         return search()
-""".replace("MOVES", "20_000")
+"""
 PYTHON_UPGRADE = """
     @on.upgrade(since=1)
     def mark(self, ctx: Command) -> None:
@@ -100,9 +101,10 @@ def _versions(text, upgrade):
     return text.replace("VERSION", "1"), text.replace("VERSION", "2") + upgrade
 
 
-def in_python(folder):
+def in_python(folder, is_large=False):
+    """is_large: whether each run needs about 100 MiB. In any case, it builds a tree with reference cycles."""
     bundles = []
-    for text in _versions(PYTHON, PYTHON_UPGRADE):
+    for text in _versions(PYTHON.replace("BALLAST", "2_600_000" if is_large else "0"), PYTHON_UPGRADE):
         (folder / SOURCE).write_text(text)
         bundles.append(from_path(folder / SOURCE).encode())
     return Worker(*bundles, {"filling": FILLING}, {})
