@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from cluster.errors import StorageDamaged
-from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.config import RaftConfig
 from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
@@ -37,7 +37,7 @@ from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
-from cluster.shard.replica import NodeServices, ShardReplica
+from cluster.shard.replica import DocumentParts, NodeServices, ShardReplica
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
 from cluster.shard.storage.checkpoints import CheckpointStore
 from cluster.shard.storage.engine import Engine
@@ -146,26 +146,13 @@ def open_replica(
     around.files.unread[shard.shard] = None
     log = ShardLog.open(around.engine, shard.shard)
     records = CheckpointStore(around.engine, shard.shard)
-    cache = DocumentCache(
-        records,
-        around.programs,
-        around.files,
-        records.generation,
-        budget=around.cache_budget,
-        checkpoints=around.checkpoints,
-        interval=(shard.start, shard.end),
-    )
+    cache = _open_cache(shard, records, around)
     history = HistoryStore(around.engine, shard.shard)
     stored = StoredShard(records, history, log, cache, around.programs, around.files)
-    if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
-        ends = f"the log of shard {shard.shard} ends at entry {log.last_index}"
-        raise StorageDamaged(f"{ends}, but a checkpoint includes entry {saved}", shard=shard.shard)
+    _check_log_length(shard.shard, stored, cache, log)
 
     applied = stored.replay_point
     configuration = log.snapshot.configuration if log.snapshot.index else first
-    config = around.raft
-    if shard.shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata
-        config = replace(config, notice_after_ms=0.0, standby_delay_ms=0.0)
     raft = Raft(
         replica=replica,
         configuration=configuration,
@@ -173,7 +160,7 @@ def open_replica(
         log=log,
         liveness=liveness,
         random=around.random,
-        config=config,
+        config=_raft_config(shard.shard, around.raft),
         applied=applied,
         shard=shard.shard,
         now_ms=now_ms,
@@ -182,13 +169,6 @@ def open_replica(
     members.adopt(raft.committed_configuration)
     cache.lineage = raft.configuration_at(applied).lineage
     voters = _Voters(raft, members, around.programs.compilations, around.files)
-    applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
-    reads = ReadScheduler(around.services.scheduler, shard.shard)
-    cache.observer = applier
-    cache.reads = reads
-    damage = Damage()
-    checks = AccessChecks()
-    fanout = Fanout(applier, shard.shard, around.watch_group_limits, around.reader.work, reads)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes
@@ -203,15 +183,49 @@ def open_replica(
         stored=stored,
         isolations=Isolations(records, log),
         amnesia=AppliedBound(records, around.power_lost_before) if around.power_lost_before else None,
-        cache=cache,
-        damage=damage,
-        access_checks=checks,
+        documents=_document_parts(shard.shard, cache, history, applied, voters, around),
         batcher_factory=around,
-        applier=applier,
-        reader=Reader(cache, damage, checks, applier, fanout, around.reader, voters),
-        fanout=fanout,
         services=around.services,
         compaction=around.compaction,
         now_ms=now_ms,
         on_metadata=on_metadata,
     )
+
+
+def _open_cache(shard: Shard, records: CheckpointStore, around: Dependencies) -> DocumentCache:
+    return DocumentCache(
+        records,
+        around.programs,
+        around.files,
+        records.generation,
+        budget=around.cache_budget,
+        checkpoints=around.checkpoints,
+        interval=(shard.start, shard.end),
+    )
+
+
+def _check_log_length(shard: ShardId, stored: StoredShard, cache: DocumentCache, log: ShardLog) -> None:
+    """Raise StorageDamaged if the log ends before the checkpoints."""
+    if (saved := max(cache.newest_saved, cache.written_through)) > stored.newest_entry:
+        ends = f"the log of shard {shard} ends at entry {log.last_index}"
+        raise StorageDamaged(f"{ends}, but a checkpoint includes entry {saved}", shard=shard)
+
+
+def _raft_config(shard: ShardId, config: RaftConfig) -> RaftConfig:
+    if shard == SYSTEM_SHARD:  # every node waits for changes to the cluster metadata
+        return replace(config, notice_after_ms=0.0, standby_delay_ms=0.0)
+    return config
+
+
+def _document_parts(
+    shard: ShardId, cache: DocumentCache, history: HistoryStore, applied: LogIndex, voters: _Voters, around: Dependencies
+) -> DocumentParts:
+    applier = Applier(shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
+    reads = ReadScheduler(around.services.scheduler, shard)
+    cache.observer = applier
+    cache.reads = reads
+    damage = Damage()
+    checks = AccessChecks()
+    fanout = Fanout(applier, shard, around.watch_group_limits, around.reader.work, reads)
+    reader = Reader(cache, damage, checks, applier, fanout, around.reader, voters)
+    return DocumentParts(cache, damage, checks, applier, reader, fanout)

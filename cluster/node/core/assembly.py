@@ -142,6 +142,37 @@ class _SystemShardListener:
             self.core.metadata_sync.take(instance.metadata)
 
 
+@dataclass(frozen=True, slots=True)
+class _ReplicaOpener:
+    """The factory for a node's replicas, at startup and later.
+
+    shared_groups: the number of Raft groups that this node shares with each peer.
+    """
+
+    dependencies: Dependencies
+    routing: RoutingTable
+    liveness: NodeLiveness
+    system: _SystemShardListener
+    shared_groups: Counter[NodeId] = field(default_factory=Counter)
+
+    def open(self, record: ReplicaRecord, now_ms: float) -> ShardReplica:
+        number = record.shard.shard
+        mapped = self.routing.map.get(number)
+        if mapped is not None and mapped == record.shard:
+            # Share equal objects to save memory, because there can be thousands of shards.
+            first = node_metadata.first_configuration(mapped)
+            if first != record.first:
+                first = record.first
+            record = msgspec.structs.replace(record, shard=mapped, first=first)
+
+        members = Members(record.first, self.shared_groups)
+        watch = self.system.on_change if number == SYSTEM_SHARD else None
+        group = GroupLiveness(self.liveness, number, members)
+        return open_replica(
+            record.shard, record.replica, members, record.first, self.dependencies, group, now_ms, record.term, watch
+        )
+
+
 def open_core(around: CoreDependencies) -> NodeCore:
     """Build the node core and open all local replicas. A replica with an unreadable log is marked as lost instead.
 
@@ -153,117 +184,28 @@ def open_core(around: CoreDependencies) -> NodeCore:
     barred = node_metadata.read_barred(around.engine)
 
     def is_recovering() -> bool:
-        # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
-        recovered = 0
-        if system.core is not None and SYSTEM_SHARD in system.core.replicas:
-            own = system.core.replicas[SYSTEM_SHARD]
-            recovered = recovered_replica(highest_of(own.raft.configuration))
-        is_unrecorded = recovered > recorded_system_replica(metadata.current.recoveries)
-        return is_unrecorded or metadata.current.awaits_recovery(barred)
+        return _is_recovering(system.core, dependencies.metadata, barred)
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named_hashes())
+    system = _SystemShardListener(programs, bundles)
     uploads = Uploads(files)
-    usage = Usage(leasing=not is_router(around.node))
-    scheduler = Scheduler(FairShareAccounting(around.clock), around.run_clock or around.clock, around.work.turn_cpu_ms)
-    traces = Traces(around.node, around.clock)
-    chains = MessageChains(around.clock)
-    metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
-    metadata.on_deployed = scheduler.forget_costs
-    uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
+    dependencies = _shard_dependencies(around, programs, files, uploads)
+    metadata = dependencies.metadata
 
     remembered = node_metadata.directory(around.engine)
     if remembered is not None:
         metadata.absorb_encoded(remembered)
     decided = metadata.current.shard_map
-    first_map = _first_map(around, decided)
-    records = node_metadata.read_held(around.engine, around.node, first_map)
-
-    cache_budget = CacheBudget(around.cache_bytes_max)
-    dependencies = Dependencies(
-        node=around.node,
-        engine=around.engine,
-        metadata=metadata,
-        programs=programs,
-        files=files,
-        applier=ApplierDependencies(
-            metadata, programs, usage, around.work, scheduler, traces, around.marker, around.cluster_id, around.stuck_at, chains
-        ),
-        batcher=BatcherDependencies(
-            metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, scheduler
-        ),
-        reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
-        services=NodeServices(metadata, programs, files, usage, scheduler, traces),
-        random=around.random,
-        raft=around.raft,
-        on_failure=around.on_failure,
-        cache_budget=cache_budget,
-        checkpoints=around.checkpoints,
-        compaction=around.compaction,
-        commands_max=around.commands_max,
-        watch_group_limits=around.watch_group_limits,
-        power_lost_before=around.power_lost_before,
-    )
-
-    promise_ms = 0
-    if around.raft.lease_reads:
-        promise_ms = int(around.raft.election_timeout_ms_min)
-    own_store = node_metadata.own_store(around.engine, around.entropy)
-    liveness = NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
-    shared_groups: Counter[NodeId] = Counter()
-    system = _SystemShardListener(programs, bundles)
-
-    shard_map = first_map
+    shard_map = _first_map(around, decided)
+    records = node_metadata.read_held(around.engine, around.node, shard_map)
     if decided is not None:
         shard_map = ShardMap(decided)
-    routing = RoutingTable(around.node, shard_map)
 
-    def open_held(record: ReplicaRecord, now_ms: float) -> ShardReplica:
-        number = record.shard.shard
-        mapped = routing.map.get(number)
-        if mapped is not None and mapped == record.shard:
-            # Share equal objects to save memory, because there can be thousands of shards.
-            first = node_metadata.first_configuration(mapped)
-            if first != record.first:
-                first = record.first
-            record = msgspec.structs.replace(record, shard=mapped, first=first)
-
-        members = Members(record.first, shared_groups)
-        watch = system.on_change if number == SYSTEM_SHARD else None
-        group = GroupLiveness(liveness, number, members)
-        return open_replica(
-            record.shard, record.replica, members, record.first, dependencies, group, now_ms, record.term, watch
-        )
-
-    peers = _first_peers(around)
-    context = CoreContext(
-        node=around.node,
-        peers=peers,
-        routing=routing,
-        cluster_id=around.cluster_id,
-        metadata=metadata,
-        programs=programs,
-        files=files,
-        uploads=uploads,
-        usage=usage,
-        on_failure=around.on_failure,
-        work=around.work,
-        scheduler=scheduler,
-        traces=traces,
-        chains=chains,
-        cache_budget=cache_budget,
-        liveness=liveness,
-        pacer=Pacer(peers, shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
-        replicas=_open_replicas(records, open_held, around.engine, now_ms),
-        barred=barred,
-        apply_slice_ms=around.core.apply_slice_ms,
-        ring_pause_ms=around.core.ring_pause_ms,
-        clock=around.clock,
-        cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
-        now_ms=now_ms,
-    )
+    opener = _ReplicaOpener(dependencies, RoutingTable(around.node, shard_map), _liveness(around), system)
+    context = _open_context(around, opener, records, uploads, barred, now_ms)
     storage = ReplicaStorage(
-        open_replica=open_held,
+        open_replica=opener.open,
         refused_heals=lambda: refused_heals.read_markers(around.engine),
         read_salvage=partial(read_salvage, around.engine),
         copy_shard=partial(copy_shard, around.engine),
@@ -282,6 +224,100 @@ def open_core(around: CoreDependencies) -> NodeCore:
     )
     dependencies.services.declines_transfer = system.core.replica_set.changes.builds.declines_transfer
     return system.core
+
+
+def _is_recovering(core: NodeCore | None, metadata: MetadataCache, barred: set[NodeId]) -> bool:
+    """Whether a quorum recovery has begun that the cluster metadata does not record yet."""
+    # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
+    recovered = 0
+    if core is not None and SYSTEM_SHARD in core.replicas:
+        own = core.replicas[SYSTEM_SHARD]
+        recovered = recovered_replica(highest_of(own.raft.configuration))
+    is_unrecorded = recovered > recorded_system_replica(metadata.current.recoveries)
+    return is_unrecorded or metadata.current.awaits_recovery(barred)
+
+
+def _shard_dependencies(around: CoreDependencies, programs: ProgramCache, files: Files, uploads: Uploads) -> Dependencies:
+    """Build the services that all replicas of the node share."""
+    usage = Usage(leasing=not is_router(around.node))
+    scheduler = Scheduler(FairShareAccounting(around.clock), around.run_clock or around.clock, around.work.turn_cpu_ms)
+    traces = Traces(around.node, around.clock)
+    chains = MessageChains(around.clock)
+    metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
+    metadata.on_deployed = scheduler.forget_costs
+    uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
+
+    return Dependencies(
+        node=around.node,
+        engine=around.engine,
+        metadata=metadata,
+        programs=programs,
+        files=files,
+        applier=ApplierDependencies(
+            metadata, programs, usage, around.work, scheduler, traces, around.marker, around.cluster_id, around.stuck_at, chains
+        ),
+        batcher=BatcherDependencies(
+            metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, scheduler
+        ),
+        reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
+        services=NodeServices(metadata, programs, files, usage, scheduler, traces),
+        random=around.random,
+        raft=around.raft,
+        on_failure=around.on_failure,
+        cache_budget=CacheBudget(around.cache_bytes_max),
+        checkpoints=around.checkpoints,
+        compaction=around.compaction,
+        commands_max=around.commands_max,
+        watch_group_limits=around.watch_group_limits,
+        power_lost_before=around.power_lost_before,
+    )
+
+
+def _liveness(around: CoreDependencies) -> NodeLiveness:
+    promise_ms = 0
+    if around.raft.lease_reads:
+        promise_ms = int(around.raft.election_timeout_ms_min)
+    own_store = node_metadata.own_store(around.engine, around.entropy)
+    return NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
+
+
+def _open_context(
+    around: CoreDependencies,
+    opener: _ReplicaOpener,
+    records: ReplicaRecords,
+    uploads: Uploads,
+    barred: set[NodeId],
+    now_ms: float,
+) -> CoreContext:
+    """Open the local replicas, and return the state that all parts of the node core share."""
+    shared = opener.dependencies
+    peers = _first_peers(around)
+    return CoreContext(
+        node=around.node,
+        peers=peers,
+        routing=opener.routing,
+        cluster_id=around.cluster_id,
+        metadata=shared.metadata,
+        programs=shared.programs,
+        files=shared.files,
+        uploads=uploads,
+        usage=shared.services.usage,
+        on_failure=around.on_failure,
+        work=around.work,
+        scheduler=shared.services.scheduler,
+        traces=shared.services.traces,
+        chains=shared.applier.chains,
+        cache_budget=shared.cache_budget,
+        liveness=opener.liveness,
+        pacer=Pacer(peers, opener.shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
+        replicas=_open_replicas(records, opener.open, around.engine, now_ms),
+        barred=barred,
+        apply_slice_ms=around.core.apply_slice_ms,
+        ring_pause_ms=around.core.ring_pause_ms,
+        clock=around.clock,
+        cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),
+        now_ms=now_ms,
+    )
 
 
 def _transfers(config: CoreConfig, context: CoreContext) -> Transfers:

@@ -184,65 +184,11 @@ class Inbox:
         self.entries_bytes = 0
         """The remaining budget of bytes for essential entries while the disk is full. The node core's driver sets it."""
         self.rows: Mapping[type, DispatchEntry] = {
-            # Between the replicas of a shard.
-            RaftItem: DispatchEntry(self._on_message, REPLICA, identified=True, check=check_message),
-            LogShortItem: DispatchEntry(lost_logs.on_log_short, REPLICA, identified=True),
-            **dict.fromkeys(get_args(TransferItem | PullItem), DispatchEntry(self._on_transfer, REPLICA, identified=False)),
-            **dict.fromkeys(
-                (AppliedItem, HealedItem, *get_args(DivergenceItem)),
-                DispatchEntry(self._on_comparison, REPLICA, identified=True),
-            ),
-            HaltQuery: DispatchEntry(halts.on_query, REPLICA, identified=True, check=check_halt),
-            AbortQuery: DispatchEntry(aborts.on_query, REPLICA, identified=True, check=check_abort),
-            AbortReply: DispatchEntry(aborts.on_reply, REPLICA, identified=True),
-            # No check: its numbers are only compared with those of the local halt.
-            HaltReply: DispatchEntry(halts.on_reply, REPLICA, identified=True),
-            # Replica lifecycle and placement.
-            AbsentItem: DispatchEntry(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
-            InquiryItem: DispatchEntry(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
-            InviteItem: DispatchEntry(lifecycle.on_invite, NODE, identified=True, check=check_placed),
-            RemovedItem: DispatchEntry(lifecycle.on_removed, NODE, identified=True, check=check_removed),
-            # No check: its numbers are only compared with those of local replicas.
-            LossItem: DispatchEntry(lost_logs.on_loss, NODE, identified=True),
-            LostItem: DispatchEntry(lost_logs.on_lost, NODE, identified=True, check=check_placed),
-            CopyQuery: DispatchEntry(witnesses.on_query, PEER, identified=True),
-            CopyReply: DispatchEntry(witnesses.on_reply, PEER, identified=True),
-            # No check: its numbers are only compared with those of stored rows.
-            RetiredHistoryPull: DispatchEntry(retired_history.on_pull, PEER, identified=True),
-            RetiredHistoryChunk: DispatchEntry(retired_history.on_chunk, REPLICA, identified=True),
-            ReportItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_report),
-            OrderItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_orders),
-            ArchivedItem: DispatchEntry(self._on_archived, NODE, identified=True),
-            # Large files.
-            HoldRequest: DispatchEntry(files.quorum.on_request, NODE, identified=True, check=check_hold),
-            HoldQuery: DispatchEntry(files.quorum.on_query, NODE, identified=True),
-            HoldReply: DispatchEntry(files.quorum.on_reply, NODE, identified=True, check=check_hold),
-            # No check: its number is only compared with the current time.
-            HoldOverdue: DispatchEntry(files.reconciler.on_overdue, NODE, identified=True),
-            FilesQuery: DispatchEntry(files.catch_up.on_query, NODE, identified=True),
-            FilesReply: DispatchEntry(files.catch_up.on_reply, NODE, identified=True),
-            PartRequest: DispatchEntry(files.fetcher.on_request, PEER, identified=True, check=check_part),
-            PartReply: DispatchEntry(files.fetcher.on_part, NODE, identified=True, check=check_part),
-            FileArchived: DispatchEntry(self._on_file_archived, NODE, identified=True, check=check_file),
-            # Between a client's gateway and the leaders of shards.
-            ForwardItem: DispatchEntry(self._on_forwarded, PEER, identified=False),
-            AnswerItem: DispatchEntry(self._on_answer, PEER, identified=False),
-            GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
-            CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
-            ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
-            LeaseRequest: DispatchEntry(streams.leases.on_request, PEER, identified=True),
-            # No check: its numbers can only shorten a lease, or are compared with the current time.
-            LeaseReply: DispatchEntry(streams.leases.on_reply, NODE, identified=True),
-            PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
-            ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
-            ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
-            # Cluster metadata and deployed code.
-            MetadataRequest: DispatchEntry(metadata_sync.on_request, PEER, identified=False),
-            MetadataReply: DispatchEntry(metadata_sync.on_reply, NODE, identified=True),
-            BundleRequest: DispatchEntry(self._on_bundle_request, PEER, identified=False),
-            BundleReply: DispatchEntry(self._on_bundle, NODE, identified=False),
-            CompileRequest: DispatchEntry(compilations.on_request, NODE, identified=False),
-            CompiledItem: DispatchEntry(compilations.on_compiled, NODE, identified=False),
+            **self._consensus_rows(lost_logs, halts, aborts),
+            **self._placement_rows(lifecycle, lost_logs, witnesses, retired_history, placement),
+            **self._file_rows(files),
+            **self._gateway_rows(streams, routes),
+            **self._metadata_rows(metadata_sync, compilations),
         }
         self._context = context
         self._traces = traces
@@ -260,6 +206,92 @@ class Inbox:
         self._compilations = compilations
         self._archiver = archiver
         self._fail_peer = fail_peer
+
+    def _consensus_rows(self, lost_logs: LostLogs, halts: Halts, aborts: Aborts) -> dict[type, DispatchEntry]:
+        """The items that the replicas of a shard exchange."""
+        return {
+            RaftItem: DispatchEntry(self._on_message, REPLICA, identified=True, check=check_message),
+            LogShortItem: DispatchEntry(lost_logs.on_log_short, REPLICA, identified=True),
+            **dict.fromkeys(get_args(TransferItem | PullItem), DispatchEntry(self._on_transfer, REPLICA, identified=False)),
+            **dict.fromkeys(
+                (AppliedItem, HealedItem, *get_args(DivergenceItem)),
+                DispatchEntry(self._on_comparison, REPLICA, identified=True),
+            ),
+            HaltQuery: DispatchEntry(halts.on_query, REPLICA, identified=True, check=check_halt),
+            AbortQuery: DispatchEntry(aborts.on_query, REPLICA, identified=True, check=check_abort),
+            AbortReply: DispatchEntry(aborts.on_reply, REPLICA, identified=True),
+            # No check: its numbers are only compared with those of the local halt.
+            HaltReply: DispatchEntry(halts.on_reply, REPLICA, identified=True),
+        }
+
+    def _placement_rows(
+        self,
+        lifecycle: ReplicaLifecycle,
+        lost_logs: LostLogs,
+        witnesses: Witnesses,
+        retired_history: RetiredHistory,
+        placement: PlacementAgent,
+    ) -> dict[type, DispatchEntry]:
+        """The items about the lifecycle and placement of replicas."""
+        return {
+            AbsentItem: DispatchEntry(lifecycle.on_absent, REPLICA, identified=True, check=check_replica),
+            InquiryItem: DispatchEntry(lifecycle.on_inquiry, PEER, identified=True, check=check_replica),
+            InviteItem: DispatchEntry(lifecycle.on_invite, NODE, identified=True, check=check_placed),
+            RemovedItem: DispatchEntry(lifecycle.on_removed, NODE, identified=True, check=check_removed),
+            # No check: its numbers are only compared with those of local replicas.
+            LossItem: DispatchEntry(lost_logs.on_loss, NODE, identified=True),
+            LostItem: DispatchEntry(lost_logs.on_lost, NODE, identified=True, check=check_placed),
+            CopyQuery: DispatchEntry(witnesses.on_query, PEER, identified=True),
+            CopyReply: DispatchEntry(witnesses.on_reply, PEER, identified=True),
+            # No check: its numbers are only compared with those of stored rows.
+            RetiredHistoryPull: DispatchEntry(retired_history.on_pull, PEER, identified=True),
+            RetiredHistoryChunk: DispatchEntry(retired_history.on_chunk, REPLICA, identified=True),
+            ReportItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_report),
+            OrderItem: DispatchEntry(placement.on_item, NODE, identified=True, check=check_orders),
+            ArchivedItem: DispatchEntry(self._on_archived, NODE, identified=True),
+        }
+
+    def _file_rows(self, files: FilesTask) -> dict[type, DispatchEntry]:
+        """The items about large files."""
+        return {
+            HoldRequest: DispatchEntry(files.quorum.on_request, NODE, identified=True, check=check_hold),
+            HoldQuery: DispatchEntry(files.quorum.on_query, NODE, identified=True),
+            HoldReply: DispatchEntry(files.quorum.on_reply, NODE, identified=True, check=check_hold),
+            # No check: its number is only compared with the current time.
+            HoldOverdue: DispatchEntry(files.reconciler.on_overdue, NODE, identified=True),
+            FilesQuery: DispatchEntry(files.catch_up.on_query, NODE, identified=True),
+            FilesReply: DispatchEntry(files.catch_up.on_reply, NODE, identified=True),
+            PartRequest: DispatchEntry(files.fetcher.on_request, PEER, identified=True, check=check_part),
+            PartReply: DispatchEntry(files.fetcher.on_part, NODE, identified=True, check=check_part),
+            FileArchived: DispatchEntry(self._on_file_archived, NODE, identified=True, check=check_file),
+        }
+
+    def _gateway_rows(self, streams: Streams, routes: Routes) -> dict[type, DispatchEntry]:
+        """The items between a client's gateway and the leaders of shards."""
+        return {
+            ForwardItem: DispatchEntry(self._on_forwarded, PEER, identified=False),
+            AnswerItem: DispatchEntry(self._on_answer, PEER, identified=False),
+            GrantItem: DispatchEntry(self._on_grant, PEER, identified=False),
+            CloseItem: DispatchEntry(self._on_close, PEER, identified=False),
+            ResetItem: DispatchEntry(self._on_reset, NODE, identified=False),
+            LeaseRequest: DispatchEntry(streams.leases.on_request, PEER, identified=True),
+            # No check: its numbers can only shorten a lease, or are compared with the current time.
+            LeaseReply: DispatchEntry(streams.leases.on_reply, NODE, identified=True),
+            PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
+            ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
+            ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
+        }
+
+    def _metadata_rows(self, metadata_sync: MetadataSync, compilations: CompilationExchange) -> dict[type, DispatchEntry]:
+        """The items about the cluster metadata and deployed code."""
+        return {
+            MetadataRequest: DispatchEntry(metadata_sync.on_request, PEER, identified=False),
+            MetadataReply: DispatchEntry(metadata_sync.on_reply, NODE, identified=True),
+            BundleRequest: DispatchEntry(self._on_bundle_request, PEER, identified=False),
+            BundleReply: DispatchEntry(self._on_bundle, NODE, identified=False),
+            CompileRequest: DispatchEntry(compilations.on_request, NODE, identified=False),
+            CompiledItem: DispatchEntry(compilations.on_compiled, NODE, identified=False),
+        }
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
         """Handle a RAFT or BULK frame. Returns the number of invalid items in it."""

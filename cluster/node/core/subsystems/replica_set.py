@@ -79,13 +79,7 @@ class ReplicaSet:
         self.registry = registry = ReplicaRegistry(
             context, stored.records, stored.relocated, storage.open_replica, transfers, outbox, clients.document_streams
         )
-        self.files = FilesTask(
-            context, files, context.uploads, registry.has_unsettled, config.snapshot_bytes_per_second, context.now_ms
-        )
-        self.changes.has_files = self.files.catch_up.has_all
-        self.changes.can_take_over = self.files.catch_up.can_take_over
-        self.files.catch_up.note_build = self.changes.builds.note_build
-        self.files.catch_up.offer_successor = self.changes.offer_successor
+        self.files = _files_task(context, config, registry, self.changes)
 
         # Custody of the data that leaves service.
         self.relocator = relocator = CopyRelocator(context, files, registry, storage.copy_shard, storage.read_salvage)
@@ -171,3 +165,17 @@ class ReplicaSet:
         self._context.liveness.delist(replica.id)
         self.divergences.reset(replica)
         self.registry.disconnect(replica.id)
+
+
+def _files_task(
+    context: CoreContext, config: CoreConfig, registry: ReplicaRegistry, changes: ConfigurationChanges
+) -> FilesTask:
+    """Build the task for large files, and make configuration changes wait for the files that a replica lacks."""
+    files = FilesTask(
+        context, context.files, context.uploads, registry.has_unsettled, config.snapshot_bytes_per_second, context.now_ms
+    )
+    changes.has_files = files.catch_up.has_all
+    changes.can_take_over = files.catch_up.can_take_over
+    files.catch_up.note_build = changes.builds.note_build
+    files.catch_up.offer_successor = changes.offer_successor
+    return files
