@@ -31,7 +31,7 @@ class Orphans(Checker):
                 yield f"watch {watch} of stream {key} on {name}, which has ended"
         totals = replica.reader.totals
         asking = totals.standing if totals is not None else []
-        for key in (*replica.fanout.streams, *replica.read_server.reader.waiting_watches.streams, *asking):
+        for key in (*replica.fanout.streams, *replica.read_server.reader.waiting.watches.streams, *asking):
             if self._hears(replica, key) and self._stream(key) is None:
                 yield f"stream {key} in shard {replica.id}, which is closed"
 

@@ -16,8 +16,9 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import BusyState
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import SplitStaging
-from cluster.shard.reads.reader import DeferredReads, Reader
+from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import ShardReplica
+from cluster.shard.waiting.set_aside import UnansweredReads
 
 MUTANTS, mutant = collector()
 
@@ -54,7 +55,7 @@ def busy_document_read_from_disk(patch: Patch) -> None:
         found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key, waits)
         return found
 
-    def start_code(reader: Reader, live: LiveDocument, operation: Operation, unanswered: DeferredReads) -> None:
+    def start_code(reader: Reader, live: LiveDocument, operation: Operation, unanswered: UnansweredReads) -> None:
         if live.id not in reader._cache.busy:
             ask_scheduler(reader, live, operation, unanswered)
 

@@ -21,6 +21,7 @@ from cluster.node.core.clients.streams import Streams
 from cluster.node.core.subsystems.network import PeerNetwork
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.proposals.remote_policies.task import RemotePolicyTask
+from cluster.shard.reads import listings
 from cluster.shard.reads.permit_table import PermitTable
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.subscribers import Subscribers
@@ -122,7 +123,7 @@ def listing_skips_a_document(patch: Patch) -> None:
         pairs, is_last = original(*arguments)
         return pairs[1:], is_last
 
-    original = patch.set(Reader, "_rows", rows)
+    original = patch.set(listings, "rows_after", rows)
 
 
 @mutant("the writes of a refused handler are kept", only("ledger"), checker="watches")

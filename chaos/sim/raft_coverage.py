@@ -30,7 +30,7 @@ from cluster.raft.events import (
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer, TimeoutNow
 from cluster.raft.state import State
 from cluster.shard.read_server import ReadServer
-from cluster.shard.reads.reader import WaitingReads
+from cluster.shard.waiting.reads import WaitingReads
 
 PATHS: dict[str, str] = {
     "appends_behind_snapshots": "an append began before what its follower's log still holds",

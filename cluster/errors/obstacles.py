@@ -19,6 +19,20 @@ class Obstacle(enum.Enum):
     """It is being loaded in time slices."""
     COLD = enum.auto()
     """It is in the archive, or on its way there."""
+    LINKS = enum.auto()
+    """The sources of its links have not confirmed its copies."""
+    VERDICTS = enum.auto()
+    """The remote policies have not decided on the operation's principal."""
+    UPGRADE = enum.auto()
+    """It must be upgraded first. For a query, the scan that computes an aggregate must end."""
+    CREATION = enum.auto()
+    """It does not exist, but its first use may create it."""
+    TURN = enum.auto()
+    """The scheduler does not let its gate, policies and views run now."""
+    OPENING = enum.auto()
+    """The scheduler does not let it open a subscription now."""
+    OWN_RUN = enum.auto()
+    """The operation's own code has paused."""
 
 
 class DocumentNotReady(Exception):

@@ -17,6 +17,7 @@ slewed_clock.py      the shard's time, which always advances
 proposals/           validates, batches and proposes commands
 apply/               turns committed entries into document states, responses and history
 reads/               reads, watches and fan-out to viewers
+waiting/             the operations that cannot be served yet
 indexes/             the stored indexes behind aggregates, searches and feeds
 scheduling/          decides when author code runs
 model/               the shared data types: documents, log entries, deployments

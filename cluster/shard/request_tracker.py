@@ -20,8 +20,8 @@ from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.metadata_cache import space_deleted
 from cluster.shard.proposals.asks import Asks
 from cluster.shard.proposals.connections import Connections
-from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import not_leader, redirect, refuse, refuse_all, silent_gateway
+from cluster.shard.waiting.watches import Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -229,7 +229,7 @@ class RequestTracker:
         replica = self._replica
         replica.read_server.queue_due_questions()
         asking = replica.reader.totals.standing if replica.reader.totals is not None else NO_ITEMS
-        for stream in dict.fromkeys((*replica.fanout.streams, *replica.read_server.reader.waiting_watches.streams, *asking)):
+        for stream in dict.fromkeys((*replica.fanout.streams, *replica.read_server.reader.waiting.watches.streams, *asking)):
             if stream[0] == node and stream[1] < before:
                 self.close_stream(stream, lost=True)
         if self._arrived:

@@ -30,7 +30,7 @@ BUDGETS = {
     "shard.proposals.leader_task": {"PREPARED_AT_ONCE": ROWS},
     "shard.proposals.links": {"OPENED_AT_ONCE": ROWS},
     "shard.purging": {"AT_ONCE": ROWS, "BYTES_AT_ONCE": BYTES},
-    "shard.reads.reader": {"LIST_BYTES_MAX": 6 * BYTES},
+    "shard.reads.listings": {"LIST_BYTES_MAX": 6 * BYTES},
     "shard.reads.totals": {"CHANGED_AT_ONCE": ROWS},
     "shard.reads.counted_links": {"AT_ONCE": ROWS // 4},
     "shard.reads.changes": {"PAGE_BYTES": BYTES},

@@ -33,7 +33,7 @@ ALLOWED = {
         "shard.reads.subscribers": "exports for documents that link",
         "shard.reads.reader.Reader._count": "partial aggregates for the node that merges them",
         "shard.reads.reader.Reader._export": "whole documents, for owners and operators",
-        "shard.reads.reader.Reader._part": "a part of a file, for a gateway that has checked the caller's view",
+        "shard.files.chunks.answer": "a part of a file, for a gateway that has checked the caller's view",
         "shard.system.program": "the view of the system document",
     },
     "Relayed": {
@@ -51,7 +51,7 @@ ALLOWED = {
     "Stateless": {
         "router.sessions.session": "the id of a connection",
         "shard.reads.items": "whether an item is on its way",
-        "shard.reads.reader.Reader._list": "keys of documents",
+        "shard.reads.listings.answer": "keys of documents",
         "shard.reads.reader.Reader._upload": "the receipt for an upload",
     },
     RAW_JSON: {

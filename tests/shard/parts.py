@@ -41,7 +41,7 @@ from cluster.shard.persistence.housekeeping import housekeep
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.proposals.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import DeferredReads, Reader, ReaderDependencies
+from cluster.shard.reads.reader import Reader, ReaderDependencies
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.storage.bundles import BundleStore
 from cluster.shard.storage.checkpoints import CheckpointStore
@@ -49,6 +49,7 @@ from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.storage.memory import MemoryEngine
 from cluster.shard.system.program import SYSTEM_CODE, SystemProgram, bundle_hash
+from cluster.shard.waiting.set_aside import UnansweredReads
 from tests.node.core.tally import BUNDLE, TallyLoader
 from tests.node.core.world import Marker
 
@@ -203,7 +204,7 @@ class Parts:
 
     def read(self, operation: Operation) -> Reply:
         turn = ReadyBuilder()
-        self.reader.run(STREAM, operation, turn, float(self.now_ms), DeferredReads())
+        self.reader.run(STREAM, operation, turn, float(self.now_ms), UnansweredReads())
         self.deltas = turn.deltas.get(STREAM, [])
         return turn.replies[STREAM][0]
 

@@ -7,6 +7,7 @@ import pytest
 
 from cluster.documents.fibers import FIBERS
 from cluster.errors import CodeMissing, StorageDamaged, Unavailable
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.raft.core import Raft
 from cluster.raft.effects import Effects
@@ -18,11 +19,11 @@ from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.proposals.proposer import Proposer
-from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import ShardReplica
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
 from cluster.shard.scheduling.read_scheduler import VIEWS
+from cluster.shard.waiting import reads as waiting_reads
 from tests.node.core.tally import TallyProgram
 from tests.shard.lone_replica import FAR, HIGH, LOW, NEAR, commit, list_outcomes, make, open_lone_replica, raising, take_turn
 from tests.shard.reads.leader import Leader
@@ -87,7 +88,7 @@ def test_responses_are_discarded_if_the_lease_ends_while_they_are_computed(repli
 
 def test_reads_under_a_lease_are_answered_in_slices(replica, monkeypatch):
     monkeypatch.setattr(Raft, "lease_holds", lambda *_: True)
-    for module in reader, read_server:
+    for module in waiting_reads, read_server:
         monkeypatch.setattr(module, "READS_AT_ONCE", 2)
     confirm_by_lease(replica, *[make(number, Kind.READ) for number in range(5)])
     assert [answer(replica, is_expired=True), answer(replica)] == [[0, 1], [2, 3, 4]]
@@ -209,7 +210,7 @@ def test_a_document_hears_of_a_watch_that_is_rejected_because_its_queue_is_full(
     monkeypatch.setattr(
         Reader,
         "run",
-        lambda reader, stream, operation, turn, now_ms, unanswered: unanswered.deferred.append((stream, operation)),
+        lambda reader, stream, operation, turn, now_ms, unanswered: unanswered.set_aside.add(Obstacle.TURN, stream, operation),
     )
     monkeypatch.setattr(read_server, "READS_WAITING_MAX", 0)
     assert (answer(replica), [call.args[1].id for call in connections.cancel.call_args_list]) == ([1], [1])

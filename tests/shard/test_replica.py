@@ -22,9 +22,9 @@ from cluster.shard.model.purge_summary import PurgeRecord
 from cluster.shard.persistence import cache, holds
 from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.proposals.proposer import Proposer
-from cluster.shard.reads import reader
 from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import LEADERS_KEPT, ShardReplica
+from cluster.shard.waiting import reads as waiting_reads
 from tests.shard.lone_replica import (
     FAR,
     HIGH,
@@ -87,8 +87,8 @@ def test_health_decides_which_reads_are_served(replica, event, outcomes):
 
 def test_reads_are_bounded_answered_in_slices_and_never_reach_the_proposer(replica, monkeypatch):
     monkeypatch.setattr(Proposer, "propose", raising(AssertionError("there is no command")))
-    monkeypatch.setattr(reader, "READS_WAITING_MAX", 5)
-    for module in reader, read_server:
+    monkeypatch.setattr(waiting_reads, "READS_WAITING_MAX", 5)
+    for module in waiting_reads, read_server:
         monkeypatch.setattr(module, "READS_AT_ONCE", 2)
     kinds = [Kind.WATCH, Kind.WATCH, Kind.EXPORT, Kind.WATCH, Kind.WATCH, Kind.WATCH]
     replica.submit(NEAR, [make(number, kind) for number, kind in enumerate(kinds)])

@@ -3,4 +3,5 @@
 state.py       a node's state for large files
 uploads.py     uploads in progress
 references.py  accepts large files and validates references to them
+chunks.py      serves the chunks of files
 """

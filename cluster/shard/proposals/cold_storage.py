@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ClusterError, Overloaded, Unavailable
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.session.operations import Operation, Reply
 from cluster.ids import Name
 from cluster.shard.apply.cold_storage import COLD_STORAGE_KINDS
@@ -26,9 +27,9 @@ from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKi
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals.leader_task import LeaderTask
-from cluster.shard.proposals.waiting_operations import WaitingOperations
-from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import not_leader, refuse, refuse_all
+from cluster.shard.waiting.table import WaitingTable
+from cluster.shard.waiting.watches import Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -50,11 +51,11 @@ class ColdStorageQueue(LeaderTask):
     __slots__ = ("_coming", "_retry", "_waiting", "commands")
 
     def __init__(
-        self, cache: DocumentCache, damage: Damage, watches: WaitingWatches, retry: Callable[[list[Waiting]], None]
+        self, cache: DocumentCache, damage: Damage, waiting: WaitingTable, retry: Callable[[list[Waiting]], None]
     ) -> None:
         super().__init__(cache, damage)
         self._retry = retry
-        self._waiting = WaitingOperations(watches, WAITING_MAX)
+        self._waiting = waiting.row(Obstacle.COLD)
         self._coming: set[Name] = set()
         """Documents whose reload command is in flight."""
         self.commands: list[LogCommand] = []
@@ -62,7 +63,7 @@ class ColdStorageQueue(LeaderTask):
     @classmethod
     def begin(cls, replica: ShardReplica) -> ColdStorageQueue:
         """See LeaderTask."""
-        return cls(replica.cache, replica.damage, replica.read_server.reader.waiting_watches, replica.request_tracker.retry)
+        return cls(replica.cache, replica.damage, replica.read_server.reader.waiting, replica.request_tracker.retry)
 
     @property
     def urgent(self) -> bool:
@@ -76,7 +77,7 @@ class ColdStorageQueue(LeaderTask):
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
         """Queue an operation until its document is loaded. Raises Overloaded."""
-        if self._waiting.full:
+        if self._waiting.is_full(WAITING_MAX):
             raise Overloaded(
                 "too many operations are waiting for cold documents", retry_after_ms=100, bound="shelved_waiting_max"
             )

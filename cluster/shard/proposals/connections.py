@@ -44,8 +44,8 @@ from cluster.shard.proposals.pending_work import PendingWorkScanner, names_any
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.viewers import Viewer
-from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.scheduling.clearances import Job
+from cluster.shard.waiting.watches import Waiting, WaitingWatches
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -175,7 +175,7 @@ class Connections(LeaderTask):
         """See LeaderTask."""
         reader = replica.read_server.reader
         resume = replica.read_server.await_confirmation
-        return cls(replica.cache, replica.damage, replica.fanout, reader.waiting_watches, reader.connection_grace_ms, resume)
+        return cls(replica.cache, replica.damage, replica.fanout, reader.waiting.watches, reader.connection_grace_ms, resume)
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:

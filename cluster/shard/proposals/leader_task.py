@@ -22,8 +22,8 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
-from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.scheduling.clearances import Job
+from cluster.shard.waiting.watches import Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.errors import ClusterError, Overloaded, StaleRoute, StorageDamaged
 from cluster.errors.not_ready import DocumentCold
-from cluster.errors.obstacles import DocumentNotReady
+from cluster.errors.obstacles import DocumentNotReady, Obstacle
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
@@ -24,11 +24,11 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage, find_or_halt
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
-from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.totals import Totals
-from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import not_leader, redirect, refuse
+from cluster.shard.waiting.table import WaitingTable
+from cluster.shard.waiting.watches import Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.proposals.leader_tasks import LeaderTasks
@@ -65,7 +65,7 @@ class LinkGuard(LeaderTask):
         checks: AccessChecks,
         fanout: Fanout,
         leader_tasks: LeaderTasks,
-        watches: WaitingWatches,
+        waiting: WaitingTable,
         retry: Callable[[list[Waiting]], None],
         get_totals: Callable[[], Totals | None],
     ) -> None:
@@ -77,7 +77,7 @@ class LinkGuard(LeaderTask):
         self._freshness = checks.get_freshness()
         self._freshness.keeps = self._is_needed
         self._freshness.hurry = self._hurry
-        self.waiting = WaitingOperations(watches, WAITING_MAX)
+        self.waiting = waiting.row(Obstacle.LINKS)
         self._unloaded: dict[Name, None] = {}
         """The requested documents that could not be loaded. They are requested again at `_retry_ms`."""
         self._retry_ms = math.inf
@@ -87,14 +87,13 @@ class LinkGuard(LeaderTask):
     @classmethod
     def begin(cls, replica: ShardReplica) -> LinkGuard:
         """See LeaderTask."""
-        watches = replica.read_server.reader.waiting_watches
         return cls(
             replica.cache,
             replica.damage,
             replica.access_checks,
             replica.fanout,
             replica.leader_tasks,
-            watches,
+            replica.read_server.reader.waiting,
             replica.request_tracker.retry,
             lambda: replica.reader.totals,
         )
@@ -102,7 +101,7 @@ class LinkGuard(LeaderTask):
     def wait(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
         """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
         name = (operation.space, operation.key)
-        if self.waiting.full:
+        if self.waiting.is_full(WAITING_MAX):
             if name not in self.waiting:
                 self._freshness.queued.pop(name, None)
             raise Overloaded("too many operations are waiting for links", retry_after_ms=100, bound="links_waiting_max")

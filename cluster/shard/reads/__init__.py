@@ -1,6 +1,7 @@
 """The read path: serves reads and watches from a shard's applied state, on the leader.
 
-reader.py           serves reads, and queues them until leadership is confirmed
+reader.py           serves reads and opens watches
+listings.py         reads the pages of document listings
 public_files.py     serves public pages and their assets
 fanout.py           sends deltas to viewers
 bodies.py           encodes the patch or full view in a delta
@@ -19,6 +20,5 @@ changes.py          reads the pages of feeds
 index_pages.py      reads the pages of indexes and searches
 outdated.py         finds and upgrades the idle documents whose exports newer code may change
 counted_links.py    withholds documents from aggregates while their links are stale
-waiting_watches.py  tracks watches that are not yet open, so that they can be cancelled
 create_on_use.py    creates documents on first use
 """

@@ -24,7 +24,7 @@ from cluster.foundation.session.operations import Failure, Kind, Operation, Repl
 from cluster.ids import ShardId
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import CommandKind, LogCommand
-from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
+from cluster.shard.waiting.watches import Waiting, WaitingWatches
 
 MISSING_MAX = 4096
 """The maximum number of reads and watches per shard that wait for a creation."""

@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId
 from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, LiveDocument, decode_record
@@ -23,6 +24,7 @@ from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import is_erasure
+from cluster.shard.reads.listings import page_start, rows_after
 from cluster.shard.refusals import held_error
 from cluster.shard.storage.history import HistoryStore
 
@@ -95,6 +97,36 @@ class StatusPage(Struct):
 
     documents: list[KeyStatus]
     next_page_token: str = ""
+
+
+def read_page(cache: DocumentCache, operation: Operation, *, retires: bool) -> ExportPage:
+    """Return the page of complete documents that an operation requests."""
+    rows, last = _requested_rows(cache, operation)
+    return page_of(cache, operation.space, rows, last=last, retires=retires)
+
+
+def read_statuses(cache: DocumentCache, operation: Operation) -> StatusPage:
+    """Return the page of statuses that an operation requests."""
+    rows, last = _requested_rows(cache, operation)
+    return status_page_of(cache, operation.space, rows, last=last)
+
+
+def read_status(cache: DocumentCache, history: HistoryStore, operation: Operation) -> StatusPage:
+    """Return the full status of the key that an operation names."""
+    ((key, body),), _ = _requested_rows(cache, operation)
+    return StatusPage([full_status_of(cache, history, DocumentId(operation.space, key), body)])
+
+
+def _requested_rows(cache: DocumentCache, operation: Operation) -> tuple[list[tuple[str, bytes]], bool]:
+    """Like `rows_after`, for the page or the one key that an export names."""
+    space = operation.space
+    key = operation.key
+    if key:
+        cache.check_owned(space, key)
+        return [(key, cache.read_checkpoint(DocumentId(space, key)) or b"")], True
+    most = PAGE_DOCUMENTS
+    limit = operation.page_size if 0 < operation.page_size < most else most
+    return rows_after(cache, space, "", page_start(cache, operation), limit, PAGE_BYTES)
 
 
 def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, last: bool, retires: bool) -> ExportPage:

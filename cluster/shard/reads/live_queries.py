@@ -19,7 +19,7 @@ from cluster.documents.views.terms import SEPARATOR
 from cluster.foundation.session.operations import Operation
 from cluster.shard.indexes.store import Entry
 from cluster.shard.messages.ready import StreamKey
-from cluster.shard.reads.waiting_watches import Waiting
+from cluster.shard.waiting.watches import Waiting
 
 COMPARED_AT_ONCE = 8192
 """The comparisons of a row with a query in one turn, which take a few milliseconds."""

@@ -18,6 +18,7 @@ from cluster.documents.meter import METER
 from cluster.documents.paused_work import PAUSED_WORK
 from cluster.errors import ClusterError
 from cluster.errors.not_ready import DocumentBusy
+from cluster.errors.obstacles import Obstacle
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
@@ -37,6 +38,7 @@ class ReadPaused(DocumentBusy):
     """Raised to the caller whose own work has made a document busy."""
 
     reason = DocumentBusy.reason
+    obstacle = Obstacle.OWN_RUN
 
 
 @pausable

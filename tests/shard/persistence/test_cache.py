@@ -29,8 +29,8 @@ from cluster.shard.proposals.asks import Asks, _Queue
 from cluster.shard.proposals.connections import GRACE_MS, Connections
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.pending_work import PendingWorkScanner
-from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.storage.engine import Batch, Family
+from cluster.shard.waiting.watches import WaitingWatches
 from cluster.tools.local.examples import example
 from tests.counting import count_lines
 from tests.node.core.tally import TallyLoader

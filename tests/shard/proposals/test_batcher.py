@@ -25,6 +25,7 @@ from cluster.errors import (
     UploadLost,
 )
 from cluster.errors.not_ready import DocumentCold, DocumentLoading
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Cause, Kind, Operation
@@ -534,17 +535,17 @@ def test_a_message_after_a_similar_one_is_still_validated(change: dict[str, obje
 
 @pytest.mark.parametrize(
     ("error", "outcome"),
-    [(DocumentCold("cold"), "cold"), (Unconfirmed("waits"), "unconfirmed"), (StorageDamaged("damaged"), "replies")],
+    [(DocumentCold("cold"), Obstacle.COLD), (Unconfirmed("waits"), Obstacle.LINKS), (StorageDamaged("damaged"), "replies")],
 )
-def test_an_operation_whose_document_is_not_usable_is_set_aside(error, outcome: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_operation_whose_document_is_not_usable_is_set_aside(error, outcome, monkeypatch: pytest.MonkeyPatch) -> None:
     parts, turn = ready(), ReadyBuilder()
     make_loading_fail(monkeypatch, "find", error)
     operations = [parts.operation(Kind.SEND, "a", "add")] * 2
     made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, turn)
 
-    found = {"cold": made.cold, "unconfirmed": made.unconfirmed, "replies": turn.replies.get(STREAM), "left": made.left}
+    found = {**made.set_aside, "replies": turn.replies.get(STREAM), "left": made.left}
     assert ({name: len(each) for name, each in found.items() if each}, made.entries) == ({outcome: 2}, [])
-    assert bool(parts.checks.get_freshness().queued) == (outcome == "unconfirmed")
+    assert bool(parts.checks.get_freshness().queued) == (outcome is Obstacle.LINKS)
     assert parts.damage.unreadable == ("damaged" if outcome == "replies" else "")
 
 
@@ -651,7 +652,7 @@ def test_a_message_waits_for_the_links_that_its_new_code_reads(monkeypatch: pyte
     monkeypatch.setattr(TallyProgram, "link_uses", LinkUses(of_request=lambda channel, payload: cards, access=cards))
     operation = parts.operation(Kind.SEND, key, "add")
     made = parts.batcher.make_entries([(STREAM, [operation])], parts.now_ms, ReadyBuilder())
-    assert made.unconfirmed == [(STREAM, operation)]
+    assert made.set_aside.of(Obstacle.LINKS) == [(STREAM, operation)]
     assert [command.kind for _, _, commands in made.entries for command in commands] == [CommandKind.UPGRADE]
 
 
@@ -1035,7 +1036,7 @@ def test_a_stream_continues_behind_an_undecided_operation_only_with_a_task_and_a
         with_roles.checks.remote_policies = None
     operation = with_roles.operation(Kind.SEND, "a", "add")
     made = make_batch(with_roles, operation, operation)
-    assert (len(made.undecided), len(made.left)) == (undecided, 2 - undecided)
+    assert (len(made.set_aside.of(Obstacle.VERDICTS)), len(made.left)) == (undecided, 2 - undecided)
 
 
 @pytest.mark.parametrize(
@@ -1046,7 +1047,7 @@ def test_only_a_racing_creation_passes_its_senders_undecided_operations(with_rol
     make_batch(with_roles, with_roles.operation(Kind.CREATE, "b"))
     with_roles.checks.remote_policies.check_order = raising(Undecided())
     made = make_batch(with_roles, with_roles.operation(kind, key, "add" if kind == Kind.SEND else ""))
-    assert (len(made.undecided), len(made.entries)) == (waits, not waits)
+    assert (len(made.set_aside.of(Obstacle.VERDICTS)), len(made.entries)) == (waits, not waits)
 
 
 @pytest.mark.parametrize(("key", "waits"), [("new", True), ("deleted", True), ("a", False)])
@@ -1056,4 +1057,4 @@ def test_a_message_waits_for_the_creation_that_decides_the_keys_of_its_roles(key
     make_batch(parts, parts.operation(Kind.CREATE, key))
     monkeypatch.setattr(TallyProgram, "has_remote_policies", True)
     made = make_batch(parts, parts.operation(Kind.SEND, key, "add"))
-    assert (len(made.undecided), len(made.entries)) == (waits, not waits)
+    assert (len(made.set_aside.of(Obstacle.VERDICTS)), len(made.entries)) == (waits, not waits)

@@ -10,10 +10,11 @@ from cluster.errors import Unavailable
 from cluster.foundation.session.operations import Kind
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind, LogCommand
-from cluster.shard.proposals import cold_storage, waiting_operations
+from cluster.shard.proposals import cold_storage
 from cluster.shard.proposals.cold_storage import ColdStorageQueue, await_reloads, is_used
 from cluster.shard.proposals.leader_tasks import LeaderTasks
-from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.waiting import table
+from cluster.shard.waiting.table import WaitingTable
 from tests.shard.proposals.documents import ONE, Documents, make_operation, take_failures
 
 A, B = ("shop", "a"), ("shop", "b")
@@ -24,9 +25,9 @@ class Replica:
     health = SimpleNamespace(halted="", failed="")
 
     def __init__(self):
-        self.cache, self.watches, self.turn, self.retried = Documents(), WaitingWatches(), ReadyBuilder(), []
+        self.cache, self.waiting, self.turn, self.retried = Documents(), WaitingTable(), ReadyBuilder(), []
         self.damage, self.access_checks = self.cache.damage, self.cache.checks
-        self.reader = SimpleNamespace(waiting_watches=self.watches, totals=None)
+        self.reader = SimpleNamespace(waiting=self.waiting, totals=None)
         self.read_server = SimpleNamespace(reader=self.reader)
         self.request_tracker = SimpleNamespace(retry=lambda waiting: self.retried.extend(each.id for _, each in waiting))
         self.leader_tasks = LeaderTasks(self)
@@ -49,7 +50,7 @@ def test_operations_are_retried_in_order_once_the_move_of_their_document_is_conc
     assert (tasks.urgent, tasks.awaited, tasks.take_barrier()) == (False, False, [])
     watches = [make_operation(number, kind=Kind.WATCH) for number in (3, 4)]
     assert replica.send(make_operation(1), make_operation(2, "b"), *watches) == {}
-    replica.watches.cancel(ONE, 3)
+    replica.waiting.watches.cancel(ONE, 3)
     for command in commands:
         queue.propose([command])
     assert (tasks.urgent, tasks.awaited, list(replica.cache.wanted)) == (True, True, [A, B])
@@ -76,7 +77,7 @@ def test_an_entry_is_bounded_but_has_at_least_one_command(sizes, counts, monkeyp
 @pytest.mark.parametrize(("size", "room"), [(0, 3), (5, 2)])
 def test_the_queue_is_bounded_and_a_failed_reload_makes_room(size, room, monkeypatch):
     monkeypatch.setattr(cold_storage, "WAITING_MAX", 3)
-    monkeypatch.setattr(waiting_operations, "WAITING_BYTES_MAX", 10)
+    monkeypatch.setattr(table, "WAITING_BYTES_MAX", 10)
     replica = Replica()
     for _ in range(2):
         refused = replica.send(*[make_operation(number, payload=bytes(size)) for number in range(room + 1)])

@@ -27,7 +27,7 @@ from cluster.shard.persistence import slice_budget
 from cluster.shard.proposals import connections
 from cluster.shard.proposals.connections import GRACE_MS, LATER_MS, SWEEP_PAUSE_MS, Connections
 from cluster.shard.reads.presence import connection_name
-from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.waiting.watches import WaitingWatches
 from tests.shard.proposals.documents import ONE, TWO, Documents, make_operation
 
 ANN, SESSION = Principal.parse("ann@acme"), bytes(16)

@@ -24,7 +24,7 @@ from cluster.shard.proposals import link_guard, links
 from cluster.shard.proposals.link_guard import LinkGuard, await_links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, PAUSE_MS, PAUSE_MS_MAX, STUCK_MS, Links, pause_after
 from cluster.shard.reads.subscribers import lease_notice
-from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.waiting.table import WaitingTable
 from tests.shard.proposals.documents import ONE, Documents, make_operation, take_failures, unfiltered
 
 CARDS = frozenset([".card"])
@@ -44,7 +44,7 @@ class Leader:
         parts = (self.documents, self.documents.damage, self.documents.checks)
         self.freshness, self.totals = self.documents.checks.get_freshness(), None
         self.links = Links(*parts, NO_OBSERVER, unfiltered)
-        self.guard = LinkGuard(*parts, self.fanout, self, WaitingWatches(), self.retried.extend, lambda: self.totals)
+        self.guard = LinkGuard(*parts, self.fanout, self, WaitingTable(), self.retried.extend, lambda: self.totals)
         self.run()
 
     def get(self, kind):

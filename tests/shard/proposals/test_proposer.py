@@ -16,11 +16,15 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 from cluster.shard.model.link_freshness import Unconfirmed, Undecided
 from cluster.shard.proposals import in_flight
+from cluster.shard.proposals.cold_storage import await_reloads
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.link_guard import await_links
 from cluster.shard.proposals.proposer import FEW, QUICK_MS, UNAPPLIED_MAX, Proposer
+from cluster.shard.proposals.remote_policies.task import await_verdicts
 from cluster.shard.scheduling.handler_costs import IDLE_MS
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.waiting.handover import RECEIVERS
 from tests.shard.lone_replica import raising
 from tests.shard.parts import SHARD, STREAM, with_tally
 from tests.shard.proposals.documents import take_failures
@@ -317,13 +321,14 @@ def test_a_batch_follows_an_uncommitted_one_at_the_time_that_raft_allows():
 
 
 @pytest.mark.parametrize(
-    ("error", "function"),
-    [(DocumentCold("cold"), "await_reloads"), (Unconfirmed(), "await_links"), (Undecided(), "await_verdicts")],
+    ("error", "receiver"),
+    [(DocumentCold("cold"), await_reloads), (Unconfirmed(), await_links), (Undecided(), await_verdicts)],
 )
-def test_an_operation_that_is_set_aside_waits_for_what_it_lacks(error, function, monkeypatch):
+def test_an_operation_that_is_set_aside_waits_for_what_it_lacks(error, receiver, monkeypatch):
     replica = Replica()
     waiting = []
     monkeypatch.setattr(type(replica.cache), "find", raising(error))
-    monkeypatch.setattr(f"cluster.shard.proposals.proposer.{function}", lambda replica, each, turn: waiting.extend(each))
+    assert RECEIVERS[error.obstacle] is receiver
+    monkeypatch.setitem(RECEIVERS, error.obstacle, lambda replica, each, turn: waiting.extend(each))
     replica.propose(messages=1)
     assert ([(stream, operation.key) for stream, operation in waiting], replica.raft.last_index) == ([(STREAM, "a")], 0)

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.documents.runtime import DELETE_CHANNEL, HTTP_CHANNEL
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.messages.ready import ReadyBuilder
@@ -13,10 +14,13 @@ from cluster.shard.model.entries import SUBSCRIBER, CommandKind, importer_of
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
 from cluster.shard.model.read_observer import NO_OBSERVER
 from cluster.shard.persistence import holds
+from cluster.shard.reads import listings
 from cluster.shard.reads import reader as reading
-from cluster.shard.reads.reader import DeferredReads, WaitingReads
-from cluster.shard.reads.waiting_watches import WaitingWatches
 from cluster.shard.storage.engine import Family
+from cluster.shard.waiting import reads as waiting_reads
+from cluster.shard.waiting.reads import WaitingReads
+from cluster.shard.waiting.set_aside import UnansweredReads
+from cluster.shard.waiting.table import WaitingTable
 from tests.seeds import chance
 from tests.shard.apply.operations import offloaded
 from tests.shard.parts import STREAM
@@ -38,15 +42,15 @@ AT_LEAST = {"consistency": Consistency.AT_LEAST, "epoch": 1, "index": 9}
 
 
 def run(shard, kind, key="a", channel="", who="alice@acme", unanswered=None, **more):
-    """Return the reason of the failure, "ok", or the list in which the operation waits."""
-    turn, unanswered = ReadyBuilder(), unanswered or DeferredReads()
+    """Return the reason of the failure, "ok", or the obstacle that the operation waits for."""
+    turn, unanswered = ReadyBuilder(), unanswered or UnansweredReads()
     operation = Operation(1, kind, "tally", key, who, channel, **more)
     shard.reader.run(STREAM, operation, turn, float(shard.now_ms), unanswered)
     (outcome,) = [
         *(reply.failure.reason if reply.failure else "ok" for reply in turn.replies.get(STREAM, [])),
-        *(each for each in ("outdated", "cold", "unconfirmed", "missing", "deferred") if getattr(unanswered, each)),
+        *unanswered.set_aside,
     ]
-    assert unanswered.waiting == ([] if turn.replies else [(STREAM, operation)])
+    assert unanswered.set_aside.operations == ([] if turn.replies else [(STREAM, operation)])
     return outcome
 
 
@@ -64,10 +68,10 @@ def shard():
 @pytest.mark.parametrize(
     ("kind", "key", "more", "outcome"),
     [
-        (Kind.READ, "a", {}, "cold"),
+        (Kind.READ, "a", {}, Obstacle.COLD),
         (Kind.READ, "b", {}, "ok"),
-        (Kind.READ, "e", {}, "missing"),
-        (Kind.WATCH, "x", {}, "missing"),
+        (Kind.READ, "e", {}, Obstacle.CREATION),
+        (Kind.WATCH, "x", {}, Obstacle.CREATION),
         (Kind.READ, "x", {"consistency": Consistency.ANY}, "UNKNOWN_DOCUMENT"),
         (Kind.READ, "b", {**AT_LEAST, "epoch": 0}, "ok"),
         (Kind.READ, "b", {**AT_LEAST, "consistency": Consistency.ANY}, "ok"),
@@ -78,7 +82,7 @@ def shard():
         (Kind.WATCH, "d", {"who": SUBSCRIBER}, "UNAVAILABLE"),
         (Kind.PRESENT, "b", {}, "UNAVAILABLE"),
         (Kind.ARGUMENTS, "b", {}, "UNAVAILABLE"),
-        (Kind.LIST, "", {"index": HASH_SPACE, "credit": reading.LIST_PAGE_MAX}, "ok"),
+        (Kind.LIST, "", {"index": HASH_SPACE, "credit": listings.LIST_PAGE_MAX}, "ok"),
         (Kind.LIST, "", {"index": 9}, "STALE_ROUTE"),
     ],
 )
@@ -88,7 +92,7 @@ def test_the_outcome_of_a_read_depends_on_the_state_of_its_document(shard, kind,
 
 @pytest.mark.parametrize(("key", "outcome"), [("b", "UNAVAILABLE"), ("c", "DOCUMENT_DELETED"), ("x", "UNKNOWN_DOCUMENT")])
 def test_a_confirmed_leader_does_not_wait_for_a_position_of_a_missing_document(shard, key, outcome):
-    assert run(shard, Kind.READ, key, unanswered=DeferredReads(confirmed=True), **AT_LEAST) == outcome
+    assert run(shard, Kind.READ, key, unanswered=UnansweredReads(confirmed=True), **AT_LEAST) == outcome
 
 
 @pytest.mark.parametrize(("kind", "more"), [(Kind.READ, {}), (Kind.READ, AT_LEAST), (Kind.WATCH, {}), (Kind.UPLOAD, {})])
@@ -116,7 +120,7 @@ def test_exports_and_imports_of_moved_documents_are_redirected():
 
 def test_the_caller_learns_of_reads_that_may_be_slow(monkeypatch):
     def is_slow(shard, kind, **more):
-        run(shard, kind, unanswered=(unanswered := DeferredReads()), **more)
+        run(shard, kind, unanswered=(unanswered := UnansweredReads()), **more)
         return unanswered.met_large
 
     shard = Disk("a")
@@ -130,8 +134,8 @@ def test_only_reads_that_run_code_wait_for_the_scheduler_or_a_backoff(monkeypatc
     gated, plain = Authored(GATED, "a"), Disk("a")
     plain.cache.reads = plain.fanout.reads = gated.reads
     gated.reads.saturated = True
-    assert [run(each, Kind.READ) for each in (gated, plain)] == ["deferred", "ok"]
-    assert run(plain, Kind.WATCH, who=SUBSCRIBER) == "deferred"
+    assert [run(each, Kind.READ) for each in (gated, plain)] == [Obstacle.TURN, "ok"]
+    assert run(plain, Kind.WATCH, who=SUBSCRIBER) == Obstacle.TURN
 
     monkeypatch.setattr(gated.reads, "backoff_ms", lambda *_: 0.5)
     failure = gated.read(gated.operation(Kind.READ, "a", "", b"")).failure
@@ -148,10 +152,10 @@ def test_replies_that_must_not_overtake_a_delta_are_listed():
 @pytest.mark.parametrize(
     ("kind", "more", "outcome"),
     [
-        (Kind.READ, {}, "outdated"),
+        (Kind.READ, {}, Obstacle.UPGRADE),
         (Kind.READ, {"consistency": Consistency.ANY}, "ok"),
-        (Kind.WATCH, {}, "outdated"),
-        (Kind.WATCH, {"who": SUBSCRIBER}, "outdated"),
+        (Kind.WATCH, {}, Obstacle.UPGRADE),
+        (Kind.WATCH, {"who": SUBSCRIBER}, Obstacle.UPGRADE),
     ],
 )
 def test_linearizable_reads_and_watches_wait_for_an_upgrade_and_request_it(kind, more, outcome):
@@ -159,7 +163,7 @@ def test_linearizable_reads_and_watches_wait_for_an_upgrade_and_request_it(kind,
     shard.live("a").code_revision = shard.programs.compilations.revision
     awaited = []
     shard.reader.upgrades = SimpleNamespace(due=lambda _: True, note_awaited=awaited.append)
-    assert (run(shard, kind, **more), bool(shard.cache.touched)) == (outcome, outcome == "outdated")
+    assert (run(shard, kind, **more), bool(shard.cache.touched)) == (outcome, outcome == Obstacle.UPGRADE)
     assert awaited == list(shard.cache.touched)
 
 
@@ -175,9 +179,9 @@ def test_a_full_cache_refuses_only_watches_that_would_pin_another_large_document
 
 
 def test_every_read_leaves_the_queue_exactly_once_unless_its_watch_is_cancelled(monkeypatch):
-    monkeypatch.setattr(reading, "READS_AT_ONCE", 2)
-    source, watches, inside = chance(), WaitingWatches(), {}
-    reads, contexts = WaitingReads(watches), []
+    monkeypatch.setattr(waiting_reads, "READS_AT_ONCE", 2)
+    source, table, inside = chance(), WaitingTable(), {}
+    reads, watches, contexts = WaitingReads(table), table.watches, []
     for number in range(1, 900):
         left, document = [], name(source.choice("ab"))
         match source.choice(["add", "ask", "confirm", "serve"] * 3 + ["release", "continue", "cancel", "refuse", "end"]):
@@ -243,7 +247,7 @@ def test_a_reader_that_drops_its_totals_stops_following_changes():
 
 @pytest.mark.parametrize(("event", "index"), [("nothing", 9), ("earlier batch", 1), ("refusal", 1)])
 def test_a_required_index_delays_only_the_next_batch(event, index):
-    waiting = WaitingReads(WaitingWatches())
+    waiting = WaitingReads(WaitingTable())
     read = Operation(1, Kind.READ, "tally", "a", "alice@acme")
     waiting.require(9)
     if event == "earlier batch":
@@ -261,4 +265,4 @@ def test_an_operation_waits_for_the_links_that_its_gate_reads(kind):
     source = GATED.replace("field, measure", "field, link, measure").replace("self.number > 0", "self.parent.get(0) > 0")
     link = '    def base(self) -> int:\n        return 1\n\n    parent = link(base, key=lambda self: "x")\n\n'
     shard = Authored(source.replace("    @on.message", "    @read.export\n" + link + "    @on.message"), "a")
-    assert run(shard, kind) == "unconfirmed"
+    assert run(shard, kind) == Obstacle.LINKS

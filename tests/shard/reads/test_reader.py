@@ -6,14 +6,17 @@ import msgspec
 import pytest
 
 from cluster.errors import StorageDamaged, StorageError
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import DocumentId
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.reads import reader as reading
-from cluster.shard.reads.reader import DeferredReads, WaitingReads
-from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.reads import listings
 from cluster.shard.refusals import failure_for_clients
+from cluster.shard.waiting import reads as waiting_reads
+from cluster.shard.waiting.reads import WaitingReads
+from cluster.shard.waiting.set_aside import UnansweredReads
+from cluster.shard.waiting.table import WaitingTable
 from tests.node.core.tally import TallyInstance
 from tests.node.core.world import failure_of
 from tests.shard.parts import STREAM, Parts, with_tally
@@ -38,16 +41,16 @@ def test_a_slow_view_is_computed_over_several_turns(monkeypatch: pytest.MonkeyPa
     parts = with_tally()
     answers = iter([False, False, True])
     monkeypatch.setattr(TallyInstance, "prepare", lambda instance, who: next(answers))
-    waiting = WaitingReads(WaitingWatches())
+    waiting = WaitingReads(WaitingTable())
     turn, read = ReadyBuilder(), parts.operation(Kind.READ, "a")
     waiting.defer((STREAM, read))
     turns = 0
     while not turn.replies:
         turns += 1
-        unanswered = DeferredReads()
+        unanswered = UnansweredReads()
         for stream, operation in waiting.next_deferred(("tally", "a")):
             parts.reader.run(stream, operation, turn, 1.0, unanswered)
-        for again in unanswered.deferred:
+        for again in unanswered.set_aside.of(Obstacle.TURN):
             waiting.defer(again)
         assert len(waiting) == (turns < 3)
     assert (turns, turn.replies[STREAM][0].failure) == (3, None)
@@ -64,13 +67,13 @@ def test_pages_hold_every_living_document_once_in_order() -> None:
     assert all(len(page) <= 3 for page in pages)
 
 
-@pytest.mark.parametrize("bytes_max", [reading.LIST_BYTES_MAX, 1])
+@pytest.mark.parametrize("bytes_max", [listings.LIST_BYTES_MAX, 1])
 @pytest.mark.parametrize("page", [1, 2, 3])
 def test_a_listing_shows_what_the_same_turn_created_before_its_batch_is_written(
     page: int, bytes_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new leader applies what its predecessor committed and answers waiting listings in one turn."""
-    monkeypatch.setattr(reading, "LIST_BYTES_MAX", bytes_max)
+    monkeypatch.setattr(listings, "LIST_BYTES_MAX", bytes_max)
     parts = Parts()
     for key in ("b", "d", "e"):
         parts.apply(parts.create(key))
@@ -88,12 +91,12 @@ def test_the_scans_for_one_page_share_its_byte_limit(monkeypatch: pytest.MonkeyP
         parts.apply(parts.create(key))
         parts.apply(parts.command(CommandKind.DELETE, key))
     sizes = [len(body) for _, body in parts.records.scan_all(0, None, 1 << 20)]
-    monkeypatch.setattr(reading, "LIST_BYTES_MAX", 3 * min(sizes))
+    monkeypatch.setattr(listings, "LIST_BYTES_MAX", 3 * min(sizes))
     assert len(listed(parts, page=1)) == 5, "each page passes three of the 14 tombstones"
 
 
 def test_a_page_with_many_deleted_documents_is_short_and_the_next_one_continues(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "LIST_ROWS_MAX", 8)
+    monkeypatch.setattr(listings, "LIST_ROWS_MAX", 8)
     parts = Parts()
     for number in range(40):
         parts.apply(parts.create(f"k{number:02}"))
@@ -112,7 +115,7 @@ def test_a_page_ends_when_enough_bytes_of_checkpoints_are_read_and_the_next_one_
     for key in keys:
         parts.apply(parts.create(key))
     record_bytes = len(parts.cache.read_checkpoint(DocumentId("tally", "k0")) or b"")
-    monkeypatch.setattr(reading, "LIST_BYTES_MAX", 3 * record_bytes)
+    monkeypatch.setattr(listings, "LIST_BYTES_MAX", 3 * record_bytes)
     assert listed(parts, page=1000) == [keys[:3], keys[3:6], keys[6:]]
 
 
@@ -147,7 +150,7 @@ def asked(number: int, kind: Kind = Kind.READ) -> Operation:
 
 
 def test_reads_that_arrive_together_share_a_context_and_each_is_answered_once() -> None:
-    reads = WaitingReads(WaitingWatches())
+    reads = WaitingReads(WaitingTable())
     for number in (1, 2):
         assert reads.add(STREAM, asked(number))
     first = reads.begin()
@@ -164,7 +167,7 @@ def test_reads_that_arrive_together_share_a_context_and_each_is_answered_once() 
 
 
 def test_refusing_all_includes_confirmed_reads() -> None:
-    reads = WaitingReads(WaitingWatches())
+    reads = WaitingReads(WaitingTable())
     reads.add(STREAM, asked(1))
     context = reads.begin()
     assert context is not None
@@ -174,8 +177,8 @@ def test_refusing_all_includes_confirmed_reads() -> None:
 
 
 def test_a_cancelled_watch_is_never_opened_and_a_read_of_the_same_number_stays() -> None:
-    watches = WaitingWatches()
-    reads = WaitingReads(watches)
+    table = WaitingTable()
+    reads, watches = WaitingReads(table), table.watches
     reads.add(STREAM, asked(1, Kind.WATCH))
     reads.add(STREAM, asked(2))
     context = reads.begin()
@@ -188,7 +191,7 @@ def test_a_cancelled_watch_is_never_opened_and_a_read_of_the_same_number_stays()
 
 
 def test_lease_reads_are_tracked_separately_and_can_be_returned() -> None:
-    reads = WaitingReads(WaitingWatches())
+    reads = WaitingReads(WaitingTable())
     for number, kind in ((1, Kind.READ), (2, Kind.WATCH), (3, Kind.LIST)):
         reads.add(STREAM, asked(number, kind))
     leased = reads.begin(by_lease=True)
@@ -209,7 +212,7 @@ def test_lease_reads_are_tracked_separately_and_can_be_returned() -> None:
 
 
 def test_refusing_all_includes_reads_under_a_lease() -> None:
-    reads = WaitingReads(WaitingWatches())
+    reads = WaitingReads(WaitingTable())
     reads.add(STREAM, asked(1))
     context = reads.begin(by_lease=True)
     assert context is not None
@@ -219,15 +222,15 @@ def test_refusing_all_includes_reads_under_a_lease() -> None:
 
 
 def test_waiting_reads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "READS_WAITING_MAX", 1)
-    reads = WaitingReads(WaitingWatches())
+    monkeypatch.setattr(waiting_reads, "READS_WAITING_MAX", 1)
+    reads = WaitingReads(WaitingTable())
     assert reads.add(STREAM, asked(1))
     assert not reads.add(STREAM, asked(2))
 
 
 def test_of_a_watch_that_was_sent_twice_only_the_newer_one_is_opened() -> None:
-    watches = WaitingWatches()
-    reads = WaitingReads(watches)
+    table = WaitingTable()
+    reads, watches = WaitingReads(table), table.watches
     newer = asked(1, Kind.WATCH)
     reads.add(STREAM, asked(1, Kind.WATCH))
     reads.add(STREAM, newer)
@@ -240,8 +243,8 @@ def test_of_a_watch_that_was_sent_twice_only_the_newer_one_is_opened() -> None:
 
 
 def test_many_reads_are_answered_in_batches_and_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reading, "READS_AT_ONCE", 3)
-    reads = WaitingReads(WaitingWatches())
+    monkeypatch.setattr(waiting_reads, "READS_AT_ONCE", 3)
+    reads = WaitingReads(WaitingTable())
     for batch in ((1, 2), (3, 4), (5,)):
         for number in batch:
             reads.add(STREAM, asked(number))

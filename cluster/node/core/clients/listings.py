@@ -35,7 +35,7 @@ PARTS_MAX = 64
 
 
 class _Page(msgspec.Struct):
-    """One page of a document listing, as encoded by `cluster.shard.reads.reader`."""
+    """One page of a document listing, as encoded by `cluster.shard.reads.listings`."""
 
     documents: msgspec.Raw
     next_page_token: str

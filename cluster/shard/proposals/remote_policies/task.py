@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, Instance, RemotePolicies
 from cluster.documents.verdicts import ABSTAINED, Verdict, Verdicts, guest_key, has_key, prefix_of
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, Unavailable
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.ids import Name, Principal
@@ -35,12 +36,12 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.link_guard import WAITING_MAX
-from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.permit_table import DENIED, PERMITS_OF_ONE_MAX, PermitTable, Subscription
 from cluster.shard.reads.subscribers import SubscribeOrder
-from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 from cluster.shard.refusals import not_leader, redirect, refuse
+from cluster.shard.waiting.table import WaitingTable
+from cluster.shard.waiting.watches import Waiting
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -111,7 +112,7 @@ class RemotePolicyTask(LeaderTask):
         damage: Damage,
         checks: AccessChecks,
         fanout: Fanout,
-        watches: WaitingWatches,
+        waiting: WaitingTable,
         retry: Callable[[list[Waiting]], None],
     ) -> None:
         super().__init__(cache, damage)
@@ -135,7 +136,7 @@ class RemotePolicyTask(LeaderTask):
         self._idle: OrderedDict[_Permit, float] = OrderedDict()
         """When each permit has its next idle check, earliest first."""
 
-        self.waiting = WaitingOperations(watches, WAITING_MAX)
+        self.waiting = waiting.row(Obstacle.VERDICTS)
         self._queued: dict[Name, set[str]] = {}
         """The principals whose operations wait, so that their later commands wait behind them."""
         self._released: set[Name] = set()
@@ -144,13 +145,12 @@ class RemotePolicyTask(LeaderTask):
     @classmethod
     def begin(cls, replica: ShardReplica) -> RemotePolicyTask:
         """See LeaderTask."""
-        watches = replica.read_server.reader.waiting_watches
         return cls(
             replica.cache,
             replica.damage,
             replica.access_checks,
             replica.fanout,
-            watches,
+            replica.read_server.reader.waiting,
             replica.request_tracker.retry,
         )
 
@@ -246,7 +246,7 @@ class RemotePolicyTask(LeaderTask):
 
     def wait(self, stream: StreamKey, operation: Operation, *, briefly: bool) -> None:
         """Queue an operation until its document is created or has a new verdict, or only for one step. Raises Overloaded."""
-        if self.waiting.full:
+        if self.waiting.is_full(WAITING_MAX):
             raise Overloaded("too many operations are waiting for other documents' policies", retry_after_ms=100)
         name = (operation.space, operation.key)
         self.waiting.add(stream, operation)

@@ -17,6 +17,7 @@ from cluster.raft.config import RaftConfig
 from cluster.raft.events import Transfer
 from cluster.shard.reads import fanout, reader
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits
+from cluster.shard.waiting import reads as waiting_reads
 from tests.node.core.world import Client, SimulatedNode, World, tallies
 from tests.seeds import share, thinned
 
@@ -57,7 +58,7 @@ def test_each_clients_view_is_consistent_with_its_responses(
 ) -> None:
     monkeypatch.setattr(streams, "WATCHES_SERVED_AT_ONCE", 1)
     monkeypatch.setattr(fanout, "VIEWERS_AT_ONCE", 1)
-    monkeypatch.setattr(reader, "READS_AT_ONCE", 1)
+    monkeypatch.setattr(waiting_reads, "READS_AT_ONCE", 1)
     monkeypatch.setattr("cluster.shard.read_server.READS_AT_ONCE", 1)
     monkeypatch.setattr(watch_failover, "WATCHES_REOPENED_AT_ONCE", 1)
     world, _ = tallies("a", shards=1, seed=seed, core=CoreConfig(apply_slice_ms=0.0), watch_group_limits=watch_group_limits)
@@ -134,7 +135,7 @@ def test_the_time_slice_is_checked_after_each_read_of_a_large_document(
 
 @pytest.mark.parametrize("lease_reads", [False, True])
 def test_reads_of_small_documents_are_answered_in_batches(lease_reads: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reader, "READS_AT_ONCE", 4)
+    monkeypatch.setattr(waiting_reads, "READS_AT_ONCE", 4)
     monkeypatch.setattr("cluster.shard.read_server.READS_AT_ONCE", 4)
     world, client = tallies("a", shards=1, core=CoreConfig(apply_slice_ms=0.0), raft=RaftConfig(lease_reads=lease_reads))
     leader = world.leader_of(client.node.core.routing.shard_of("tally", "a"))

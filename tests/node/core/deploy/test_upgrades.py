@@ -20,10 +20,11 @@ from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReadyBuil
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.persistence import cache, holds
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
-from cluster.shard.reads.reader import DeferredReads, Reader
+from cluster.shard.reads.reader import Reader
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.history import HistoryStore
 from cluster.shard.system.program import bundle_hash
+from cluster.shard.waiting.set_aside import UnansweredReads
 from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.deploy.versions import BROKEN, NATIVE, SECOND, THIRD, code_of, deploy
 from tests.node.core.divergence.frozen_documents import frozen_world, order, thaw
@@ -143,7 +144,7 @@ def test_a_watch_that_ends_while_it_waits_for_new_code_is_never_opened() -> None
     client.submit_all(client.operation(Kind.READ, "a"))
     leader = world.leader("a")
     replica = leader.core.replicas[leader.core.routing.shard_of("tally", "a")]
-    world.run_until(lambda: replica.read_server.waiting._held)
+    world.run_until(lambda: replica.read_server.waiting.held)
     client.submit_all(Operation(watch, Kind.UNWATCH, "tally", "a", "alice@acme"))
     world.run(100)
     assert code_of(world, "a") == bundle_hash(SECOND)
@@ -160,7 +161,7 @@ def test_each_read_waits_for_the_upgrade_of_its_own_document_alone(monkeypatch: 
     run = Reader.run
 
     def count(
-        reader: Reader, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: DeferredReads
+        reader: Reader, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: UnansweredReads
     ) -> None:
         runs[operation.key] += 1
         run(reader, stream, operation, turn, now_ms, unanswered)

@@ -19,7 +19,7 @@ from cluster.shard.proposals.remote_policies import task
 from cluster.shard.proposals.remote_policies.task import IDLE_MS, RemotePolicyTask, await_verdicts
 from cluster.shard.reads import permit_table
 from cluster.shard.reads.subscribers import SubscribeOrder, interruption, lease_notice
-from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.waiting.table import WaitingTable
 from tests.shard.proposals.documents import ONE, Documents, take_failures
 
 ANN, BOB, CY, GUEST = "ann@acme", "bob@acme", "cy@acme", "gus@acme"
@@ -90,7 +90,7 @@ class Leader:
         self.now_ms = 0.0
         documents = self.documents
         self.task = RemotePolicyTask(
-            documents, documents.damage, documents.checks, self.viewers, WaitingWatches(), self.retried.extend
+            documents, documents.damage, documents.checks, self.viewers, WaitingTable(), self.retried.extend
         )
 
     def check(self, who=ANN, kind=Kind.SEND, channel="say"):

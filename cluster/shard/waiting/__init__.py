@@ -1,0 +1,11 @@
+"""The operations that a replica cannot serve yet.
+
+An operation meets an `Obstacle`, and the batcher or the reader sets it aside. It then waits in the replica's table until
+whatever removes that obstacle releases it, and runs again.
+
+set_aside.py  the operations of one step that have met an obstacle
+handover.py   passes them to the leader's tasks that remove the obstacle
+table.py      the waiting operations of a replica, by obstacle and document
+reads.py      the reads that wait for leadership to be confirmed
+watches.py    tracks watches that are not yet open, so that they can be cancelled
+"""
