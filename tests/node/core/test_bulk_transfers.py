@@ -19,8 +19,8 @@ from cluster.node.core.bulk_links import (
 from cluster.node.core.config import CoreConfig
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
-from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
+from cluster.node.core.snapshot.timeouts import AdaptiveTimeout
 from cluster.raft.config import RaftConfig
 from cluster.shard.messages.files import PartReply
 from cluster.shard.messages.ready import BundleReply, HistoryChunk, SnapshotChunk

@@ -9,5 +9,6 @@ history.py          fetches the history that a snapshot does not include
 retired_history.py  transfers the history that only a retired copy has
 retired_replay.py   applies the remaining committed entries of a retired copy
 missing.py          what a replica is missing: state, large files or history
-rate_limit.py       a token bucket and an adaptive retransmission timeout
+rate_limit.py       a token bucket
+timeouts.py         an adaptive retransmission timeout
 """

@@ -23,8 +23,8 @@ from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
-from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
+from cluster.node.core.snapshot.timeouts import AdaptiveTimeout
 from cluster.shard.messages.ready import HistoryChunk, HistoryPull, ReadyBuilder
 from cluster.shard.replica import ShardReplica
 

@@ -23,8 +23,8 @@ from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.containment import FaultBoundary
 from cluster.node.core.snapshot.merging import merge_newer
-from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout
 from cluster.node.core.snapshot.sender import TRANSFERS_MAX, SnapshotEnd, decode_end
+from cluster.node.core.snapshot.timeouts import AdaptiveTimeout
 from cluster.raft.events import SnapshotInstalled
 from cluster.raft.messages import SnapshotMeta
 from cluster.shard.messages.ready import (

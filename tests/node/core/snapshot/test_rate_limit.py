@@ -1,11 +1,11 @@
-"""Tests for the rate limit and the adaptive timeout of snapshot transfers."""
+"""Tests for the rate limit of snapshot transfers."""
 
 from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.node.core.snapshot.rate_limit import AdaptiveTimeout, TokenBucket
+from cluster.node.core.snapshot.rate_limit import TokenBucket
 
 STEPS = st.lists(st.tuples(st.floats(0, 5_000), st.integers(1, 1_000_000)), min_size=1, max_size=40)
 
@@ -40,31 +40,3 @@ def test_a_frame_of_any_size_is_sent_and_the_next_waits_until_ready_at(rate: int
     at_once.charge(size, 0.0)
     early_ms = at_ms - 2_000 / rate
     assert early_ms <= 0 or at_once.ready_at_ms(early_ms) > early_ms, "not earlier, by more than the time of two bytes"
-
-
-def test_the_timeout_tracks_response_times_and_doubles_with_every_retry() -> None:
-    patience = AdaptiveTimeout(1_000.0, 10_000.0)
-    patience.record_request(0.0)
-    assert patience.ends_ms == 1_000.0
-    for _ in range(30):
-        patience.record_request(0.0)
-        patience.record_response(800.0)
-    patience.record_request(0.0)
-    assert 2_300.0 < patience.ends_ms <= 2_400.0
-    patience.record_request(0.0, again=True)
-    assert 4_600.0 < patience.ends_ms <= 4_800.0
-    for _ in range(40):
-        patience.record_request(0.0, again=True)
-    assert patience.ends_ms == 10_000.0
-
-
-def test_an_answer_to_a_repeated_request_is_not_measured() -> None:
-    """Karn 1987: it may answer the first request or the second, and a wrong guess can be far off."""
-    patience = AdaptiveTimeout(10.0, 10_000.0)
-    patience.record_request(0.0)
-    patience.record_response(100.0)
-    patience.record_request(1_000.0)
-    patience.record_request(2_000.0, again=True)
-    patience.record_response(2_001.0)
-    patience.record_request(3_000.0)
-    assert patience.ends_ms == 3_300.0
