@@ -15,9 +15,8 @@ from typing import Final
 
 from cluster.foundation.window import NEAR_MS
 from cluster.ids import NodeId
+from cluster.raft.replication import THIN_BYTES_PER_MS
 
-SLOW_BYTES_PER_MS: Final = 128
-"""The assumed rate of a thin link. A slower one is detected from the first late chunk."""
 SLOWEST_BYTES_PER_MS: Final = 64
 """The lowest rate at which other frames explain the delay of a response."""
 QUEUED_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -55,7 +54,7 @@ class BulkLink:
         round_trip_ms = self.round_trip_ms
         assumed_ms = 0.0
         if round_trip_ms >= NEAR_MS:
-            assumed_ms = 2 * round_trip_ms + size / SLOW_BYTES_PER_MS
+            assumed_ms = 2 * round_trip_ms + size / THIN_BYTES_PER_MS  # a slower link shows in its first late chunk
         return max(assumed_ms, 2 * self._chunk_ms)
 
     def expect(self, size: int, now_ms: float) -> Wait:

@@ -12,7 +12,6 @@ from cluster.ids import DocumentId
 from cluster.node.core.bulk_links import (
     MEASURED_BYTES_MIN,
     QUEUED_BYTES_MAX,
-    SLOW_BYTES_PER_MS,
     SLOWEST_BYTES_PER_MS,
     BulkLinks,
 )
@@ -22,6 +21,7 @@ from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.snapshot.sender import CHUNK_BYTES
 from cluster.node.core.snapshot.timeouts import AdaptiveTimeout
 from cluster.raft.config import RaftConfig
+from cluster.raft.replication import THIN_BYTES_PER_MS
 from cluster.shard.messages.files import PartReply
 from cluster.shard.messages.ready import BundleReply, HistoryChunk, SnapshotChunk
 from cluster.shard.storage.bundles import bundle_hash
@@ -33,7 +33,7 @@ from tests.node.core.world import SHORT_LOGS, tallies
 
 MIB = 1 << 20
 ROUND_TRIP_MS = 70
-THIN_BYTES_PER_MS = 300
+MODEST_BYTES_PER_MS = 300
 NOTES = """
 from cluster import Command, Document, anyone, field, on
 
@@ -140,7 +140,7 @@ def test_the_files_from_one_node_share_a_window():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bytes_per_ms", [THIN_BYTES_PER_MS, 100])
+@pytest.mark.parametrize("bytes_per_ms", [MODEST_BYTES_PER_MS, THIN_BYTES_PER_MS - 20])
 def test_files_cross_a_thin_link_once(bytes_per_ms):
     network = replicate_files([MIB // 2] * 4, bytes_per_ms=bytes_per_ms)
     assert network.duplicates(PartReply, lambda part: (part.hash, part.number)) == 0
@@ -170,7 +170,7 @@ def test_a_window_keeps_to_the_rate_limit():
 
 @pytest.mark.slow
 def test_a_snapshot_and_its_history_cross_a_thin_link_once():
-    network = catch_up(2 * MIB, bytes_per_ms=THIN_BYTES_PER_MS)
+    network = catch_up(2 * MIB, bytes_per_ms=MODEST_BYTES_PER_MS)
     assert [network.duplicates(kind, lambda chunk: chunk.after) for kind in (SnapshotChunk, HistoryChunk)] == [0, 0]
     assert network.flying_bytes_max < 2 * CHUNK_BYTES, "no queue builds up"
 
@@ -192,7 +192,7 @@ def test_code_crosses_a_thin_link_once():
     for number in range(30):
         client.deploy(f"space{number}", b"tally 1")
     client.result(Kind.SEND, "a", "add", {"amount": 1})
-    network = Network(world, THIN_BYTES_PER_MS)
+    network = Network(world, MODEST_BYTES_PER_MS)
     late.boot()
     world.run_until(lambda: late.core.code.bundles.get(bundle_hash(code)) == code)
     assert sum(item.bundle == code for _, _, item in network.sent[BundleReply]) == 1
@@ -233,7 +233,7 @@ def test_a_new_measurement_never_shortens_a_wait():
 def test_a_request_on_a_distant_link_gets_the_time_that_a_thin_link_needs():
     timeout = AdaptiveTimeout(1_000, 8_000)
     timeout.record_request(100, BulkLinks(lambda node: NEAR_MS).of("n2").expect(MIB, 100))
-    assert timeout.ends_ms == 1_100 + 2 * NEAR_MS + MIB / SLOW_BYTES_PER_MS
+    assert timeout.ends_ms == 1_100 + 2 * NEAR_MS + MIB / THIN_BYTES_PER_MS
 
 
 def test_only_a_large_frame_that_was_awaited_measures_the_link():

@@ -8,10 +8,10 @@ import pytest
 
 from cluster.errors import ApplyHalted, CodeMissing, InvalidRequest, StorageDamaged
 from cluster.foundation.session.operations import Reply
-from cluster.node.core.bulk_links import SLOW_BYTES_PER_MS
 from cluster.node.core.deploy import bundles, compilations, forgotten_code, metadata
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import HeartbeatReply
+from cluster.raft.replication import THIN_BYTES_PER_MS
 from cluster.shard.map.map import bootstrap
 from cluster.shard.map.nodes import NODES_MAX, MembershipState, RegisteredNode
 from cluster.shard.map.recoveries import RecoveredShard, Recovery
@@ -347,7 +347,7 @@ def test_a_bundle_that_may_be_crossing_a_thin_link_is_awaited_for_twice_as_long_
     node, _ = miss_distant_code()
     assert prefetch(node) == []
     for size in (bundles.EXPECTED_BYTES, 2 * bundles.EXPECTED_BYTES):
-        wait_ms = bundles.ASK_EVERY_MS + 2 * 50 + size / SLOW_BYTES_PER_MS
+        wait_ms = bundles.ASK_EVERY_MS + 2 * 50 + size / THIN_BYTES_PER_MS
         assert [ask_distant_peer(node, wait_ms - bundles.ASK_EVERY_MS), ask_distant_peer(node, bundles.ASK_EVERY_MS)] == [
             False,
             True,

@@ -4,11 +4,12 @@ import math
 
 import pytest
 
-from cluster.node.core.bulk_links import SLOW_BYTES_PER_MS, BulkLinks
+from cluster.node.core.bulk_links import BulkLinks
 from cluster.node.core.snapshot import sender
 from cluster.node.core.snapshot.rate_limit import TokenBucket
 from cluster.node.core.snapshot.sender import SILENT_PATIENCES, TRANSFERS_MAX, SnapshotSender
 from cluster.raft.messages import Configuration, SnapshotMeta
+from cluster.raft.replication import THIN_BYTES_PER_MS
 from cluster.shard.compaction import CompactionConfig, LogCompactor
 from cluster.shard.messages.ready import HistoryPull, ReadyBuilder, SnapshotPull
 from cluster.shard.persistence.holds import NO_DOUBTS
@@ -111,7 +112,7 @@ def test_a_receiver_may_be_silent_for_longer_on_a_link_that_has_become_distant(k
 
     node.round_trip_ms = ROUND_TRIP_MS
     node.request(b"", 50)
-    transit_ms = 2 * ROUND_TRIP_MS + TRANSFERS_MAX * CHUNK_BYTES / SLOW_BYTES_PER_MS
+    transit_ms = 2 * ROUND_TRIP_MS + TRANSFERS_MAX * CHUNK_BYTES / THIN_BYTES_PER_MS
     assert node.sender.deadline_ms(50) == 50 + SILENT_PATIENCES * PATIENCE_MS + transit_ms
 
 
