@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from collections.abc import Awaitable, Callable
 from functools import lru_cache
@@ -32,7 +33,15 @@ CALLER: Final = f"tools@{NODE_AUTHORITY}"
 _LOADER: Final = SimpleNamespace(load=lru_cache(64)(BundleLoader().load))
 
 
-async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, method: str, **fields: Any) -> Any:
+async def call_admin(
+    core: NodeCore,
+    ask: Ask,
+    archive: ObjectReader | None,
+    method: str,
+    *,
+    entropy: Callable[[int], bytes] = os.urandom,
+    **fields: Any,
+) -> Any:
     """Run an admin method that the tools use, on a node core that has no admin service."""
 
     async def run_long(work: Callable[[], Any]) -> Any:
@@ -56,7 +65,7 @@ async def call_admin(core: NodeCore, ask: Ask, archive: ObjectReader | None, met
         loop=SimpleNamespace(wake=lambda: None),
         map_conflicts=list,
         code=SimpleNamespace(run_long=run_long, loader=_LOADER),
-        system_document=SystemDocumentClient(core, ask),
+        system_document=SystemDocumentClient(core, ask, entropy),
         read_archive=None if archive is None else read_archive,
         security=None,
     )
@@ -84,8 +93,9 @@ class AdminCalls:
         node = self._world.nodes[self._source.choice(self._world.names)]
         if node not in self._world.running() or node.disk.rotten:
             raise Unavailable(f"{node.name} does not answer")
+        keys = self._world.streams.named("admin calls/keys")
         try:
-            return await call_admin(node.core, self.ask, self._world.archiving.store, method, **fields)
+            return await call_admin(node.core, self.ask, self._world.archiving.store, method, entropy=keys.randbytes, **fields)
         except StorageError as error:
             raise Unavailable(f"the disk of {node.name} has failed") from error
 
