@@ -6,7 +6,10 @@ from datetime import timedelta
 
 import pytest
 
+from chaos.sim.admin_calls import call_admin
 from cluster.errors import DocumentSuspended, InvalidBundle
+from cluster.foundation.session.operations import Kind
+from cluster.ids import Principal
 from tests.simulate.conftest import Define
 
 GOOD = """import enum
@@ -142,6 +145,57 @@ def test_a_rollback_names_the_answers_that_the_earlier_code_could_not_undo(defin
         account.deploy(define(booking.replace("version=2", "version=3") + DOUBLES.format(1)).Account)
 
 
+def with_open_undo_ask(define):
+    """Return an account with version 2, whose only pending work is to have the hotel undo its answer."""
+    account = define(PLAIN).Account.simulate()
+    asks = f"{ASK.format('hotel')}, {ASK.format('airline')}"
+    gives_up = """
+    @on.message
+    def begin(self, ctx: Command) -> str:
+        return ctx.start(self.book)
+
+    @on.message
+    def give_up(self, ctx: Command, flow: str) -> None:
+        ctx.cancel(flow)
+"""
+    account.deploy(define(PLAIN.replace("version=1", "version=2") + BOOKS.format(asks) + gives_up).Account)
+    ann, hotel = map(account.visitor, ("ann@acme", "hotel@acme"))
+    flow = ann.begin()
+    hotel.asks()[0].answer(5)
+    ann.give_up(flow=flow)
+    assert undo_asks_of(account) == 1
+    return account
+
+
+def undo_asks_of(account):
+    account.visitor("ann@acme").view()
+    return sum(ask.is_undo for ask in account.open_asks(Principal("hotel", "acme")))
+
+
+def test_an_open_undo_ask_is_pending_work_for_a_deployment(define: Define):
+    account = with_open_undo_ask(define)
+    third = PLAIN.replace("version=1", "version=3")
+    with pytest.raises(InvalidBundle, match="undo asks are open"):
+        account.deploy(define(third).Account, force=True)
+    account.deploy(define(third + FEE).Account, force=True)
+    assert undo_asks_of(account) == 1
+
+
+def test_a_rollback_names_the_undo_asks_that_it_cancels(define: Define):
+    account = with_open_undo_ask(define)
+    assert account.rollback().work_cancelled == ("undo asks",)
+    assert undo_asks_of(account) == 0
+    assert account.replay().equal
+
+
+def test_a_document_keeps_its_code_rather_than_lose_an_undo_ask_without_consent(define: Define):
+    account = with_open_undo_ask(define)
+    account.node.operate(Kind.SEND, "rollback", {"space": account.space, "returns": True})
+    with pytest.raises(DocumentSuspended):
+        account.visitor("ann@acme").view()
+    assert account.node.document(account.document).instance.pending.asked
+
+
 def test_a_flow_without_asks_does_not_keep_a_document_from_code_without_them(define: Define):
     account = define(PLAIN).Account.simulate()
     sleeping = PLAIN.replace("version=1", "version=2") + BOOKS.format("ctx.sleep(timedelta(hours=1))")
@@ -190,3 +244,23 @@ def test_an_added_member_does_not_hide_a_wider_audience(define: Define):
     account = define(GOOD).Account.simulate()
     account.deploy(define(PAID.replace("list[Order] = field.public", "list[Order] = field.private")).Account)
     assert "the audience of orders grows" in account.rollback().wider_access[0]
+
+
+@pytest.mark.parametrize(("added", "reverts"), [(WORK["take_fee"], True), (DOUBLES.format(1), False)], ids=["work", "hook"])
+async def test_deploying_the_code_of_a_rollback_with_other_plans_does_not_change_the_rollback(define: Define, added, reverts):
+    account = define(GOOD).Account.simulate()
+    account.deploy(define(NEXT + added).Account)
+    account.visitor("ann@acme").open()
+    account.rollback()
+    node = account.node
+    good = node.core.metadata.space(account.space).code_hash
+
+    async def ask(operation, timeout_ms):
+        return node.exchange(operation)
+
+    for percent in (0, 100):
+        order = {"space": account.space, "bundle": node.core.code.bundles.get(good), "plan": {"percent": percent}}
+        deployed = await call_admin(node.core, ask, None, "DeploySpace", **order)
+        assert (deployed.changed, len(deployed.warnings)) == (False, percent < 100)
+    account.visitor("ann@acme").view()
+    assert (node.document(account.document).code_hash == good) == reverts

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Set
 from cluster.documents.declaration.compatibility import flows_changed, handlers_gone
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD, WAITS_FIELD, needed_by
+from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, FLOWS_FIELD, UNDO_ASKS, WAITS_FIELD, needed_by
 from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
 from cluster.documents.handlers.outbox import OUTBOX_FIELD
 from cluster.documents.local_time.zones import NEEDED_ZONE
@@ -49,7 +49,7 @@ def _operations_needing(instance: DocumentInstance, lost: Set[str]) -> Iterator[
     for id, alarm in instance.raw(ALARMS_FIELD).items():
         if alarm.handler in lost or (alarm.every == CRON and NEEDED_ZONE + decode_cron_call(alarm.arguments).zone in lost):
             yield id
-    yield from [id for id, ask in instance.raw(ASKS_FIELD).items() if ask.handler in lost]
+    yield from [id for id, ask in instance.raw(ASKS_FIELD).items() if (ask.handler or UNDO_ASKS) in lost]
     if instance.outbox is not None:
         yield from [id for id, message in instance.raw(OUTBOX_FIELD).items() if message.then in lost]
 

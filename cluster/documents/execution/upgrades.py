@@ -22,7 +22,7 @@ from cluster.documents.declaration.compatibility import flows_changed, handlers_
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.execution import lost_work
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers.alarms import ASKS_FIELD
+from cluster.documents.handlers.alarms import ASKS_FIELD, UNDO_ASKS
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import METER
@@ -30,7 +30,7 @@ from cluster.documents.runtime import NO_RENAMES, Code, Concessions, Invocation,
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
-from cluster.documents.stored_formats.rules import CLAIMS_PER_DEPLOYMENT, RECORD_UPGRADES
+from cluster.documents.stored_formats.rules import CLAIMS_PER_DEPLOYMENT, PENDING_UNDO_ASKS, RECORD_UPGRADES
 from cluster.documents.verdicts import NO_CALLER
 from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
@@ -87,6 +87,8 @@ def upgrade(
         instance.forget_claims()
 
     pending = previous.pending_handlers()
+    if max(old.semantics, new.semantics) < PENDING_UNDO_ASKS:
+        pending -= {UNDO_ASKS}
     gone = handlers_gone(pending, new)
     if old.flows:  # `deploy` does not check documents that revert to earlier code
         gone += [change for name, change in flows_changed(old, new).items() if name in pending]
