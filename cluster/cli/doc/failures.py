@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import textwrap
+from contextlib import suppress
 from typing import Annotated, Any, Final
 
 import typer
@@ -12,13 +14,15 @@ from cluster.cli.output import changing, if_json, out, say, table
 from cluster.client import Client
 from cluster.documents.execution.unattended import UNKNOWN
 from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, RejectedError, UnknownFailure
-from cluster.foundation.command_errors import Exit, WrongUsage
+from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
 from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import Row
 from cluster.tools.transfer.restoring import AT_ONCE
 
 SHOWN_MAX: Final = 100
+ERRORS_MAX: Final = 1_000
+ERROR_CHARACTERS_MAX: Final = 120
 _SETTLED: Final = ("repeated", "dismissed", "gone")
 
 
@@ -77,7 +81,7 @@ def failures(
 
     rows = cluster.call(work, who)
     if_json({"space": space, "failures": rows})
-    _show(target, space, rows)
+    _show(target, space, rows, _causes(cluster, space, rows))
     if any(row["result"] not in (None, *_SETTLED) for row in rows):
         return Exit.NO
     return Exit.DONE
@@ -150,6 +154,20 @@ def _describe(error: ClusterError) -> str:
     return f"{error.message} (error {error_id})" if error_id else error.message
 
 
+def _causes(cluster: Cluster, space: str, rows: list[Row]) -> dict[str, str]:
+    """Describe the errors by ID, as far as `moot space errors` would show them to this caller."""
+    causes = {}
+    if any(row["error_id"] and row["result"] is None for row in rows):
+        with suppress(ClusterError, CommandFailed):
+            for listed in cluster.answers("ListSpaceErrors", space=space, limit=ERRORS_MAX):
+                for each in listed.errors:
+                    cause = textwrap.shorten(
+                        each.traceback.rstrip().rpartition("\n")[2], ERROR_CHARACTERS_MAX, placeholder="..."
+                    )
+                    causes[each.error_id] = f"{cause} (error {each.error_id})"
+    return causes
+
+
 def _position_text(row: Row) -> str:
     return "{epoch}.{index}".format_map(row["position"])
 
@@ -165,7 +183,7 @@ def _what(row: Row) -> str:
     return " ".join(filter(None, words))
 
 
-def _show(target: str, space: str, rows: list[Row]) -> None:
+def _show(target: str, space: str, rows: list[Row], causes: dict[str, str]) -> None:
     if not rows:
         say(f"{target} has no failed commands", "dim")
         return
@@ -174,7 +192,7 @@ def _show(target: str, space: str, rows: list[Row]) -> None:
     if remaining:
         grid = table("document", "position", "time (UTC)", "command", "error")
         for row in remaining[:SHOWN_MAX]:
-            error = row["error"] or row["error_id"] or ""
+            error = row["error"] or causes.get(row["error_id"]) or row["error_id"] or ""
             position = "(new)" if row["result"] == "failed" else _position_text(row)
             grid.add(f"{space}/{row['key']}", position, moment(row["time_ms"]), _what(row), error)
         out.print(grid)

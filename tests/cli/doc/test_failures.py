@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.cli.doc import failures
-from cluster.errors import DocumentFrozen, HandlerFailed, OutcomeUnknown, UnknownFailure
+from cluster.errors import DocumentFrozen, HandlerFailed, OutcomeUnknown, PermissionDenied, UnknownFailure
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in
 from tests.cli.stub_cluster import StubCluster
@@ -26,7 +26,7 @@ def cluster(monkeypatch, tmp_path):
         failure(2, kind="link", channel="-link", peer="people/ann"),
         failure(3, dropped=5),
     ]
-    cluster.answers |= {"ListFailures": {"failures": listed}, "ResolveFailure": {}}
+    cluster.answers |= {"ListFailures": {"failures": listed}, "ResolveFailure": {}, "ListSpaceErrors": {}}
     return cluster
 
 
@@ -44,6 +44,19 @@ def test_a_listing_describes_each_failure_and_resolves_none(cluster):
         ADVICE,
     ]
     assert (done.code, resolved(cluster)) == (Exit.DONE, [])
+
+
+@pytest.mark.parametrize(
+    ("answer", "shown"),
+    [
+        ({"errors": [{"error_id": "e1", "traceback": "duel.py:7 in ring\nKeyError: 'bob'"}]}, "KeyError: 'bob' (error e1)"),
+        ({"errors": [{"error_id": "e2", "traceback": "KeyError: 'bob'"}]}, "e1"),
+        (PermissionDenied("not an owner"), "e1"),
+    ],
+)
+def test_a_listing_shows_the_error_if_a_node_tells_the_caller(cluster, answer, shown):
+    cluster.answers["ListSpaceErrors"] = answer
+    assert rows_in(cluster.moot("doc failures duels").out)[1].endswith(f"alarm ring | {shown}")
 
 
 def test_an_empty_listing_says_so(cluster):

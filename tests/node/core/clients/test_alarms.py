@@ -86,7 +86,7 @@ def test_an_alarm_whose_handler_fails_is_consumed_and_reported_to_operators() ->
     world.run(2_000)
     assert view(client, "a")["rung"] == []
     leader = leader_of(world, "a")
-    assert [(one.channel, one.sender) for one in leader.failures] == [("-alarm", "system:time@moot")]
+    assert [(one.channel, one.sender) for one in leader.failures] == [("ring", "system:time@moot")]
     assert len(decode_record(world.records("a", "clock")[0]).state) < before
     assert len(set(world.records("a", "clock"))) == 1
 
