@@ -19,6 +19,10 @@ class Obstacle(enum.Enum):
     """It is being loaded in time slices."""
     COLD = enum.auto()
     """It is in the archive, or on its way there."""
+    MOVED = enum.auto()
+    """A split has moved it to another shard."""
+    DAMAGED = enum.auto()
+    """This replica cannot read its checkpoint."""
     LINKS = enum.auto()
     """The sources of its links have not confirmed its copies."""
     VERDICTS = enum.auto()
@@ -33,6 +37,11 @@ class Obstacle(enum.Enum):
     """The scheduler does not let it open a subscription now."""
     OWN_RUN = enum.auto()
     """The operation's own code has paused."""
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether this replica can use the document later."""
+        return self not in (Obstacle.MOVED, Obstacle.DAMAGED)
 
 
 class DocumentNotReady(Exception):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.errors import ApplyHalted, CodeMissing
+from cluster.errors import ApplyHalted, CodeMissing, StaleRoute, StorageDamaged
+from cluster.errors.obstacles import DocumentNotReady, Obstacle
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence.cache import DocumentCache
@@ -25,7 +26,7 @@ class Damage:
 
 
 def find_or_halt(cache: DocumentCache, name: Name, damage: Damage) -> LiveDocument | None:
-    """Like `DocumentCache.find`, but for leader tasks, which have no client to report an error to.
+    """Like `DocumentCache.find`, but for callers that have no client to report an error to.
 
     If this node cannot run the document's code, record that in `damage` and raise CodeMissing.
     """
@@ -34,3 +35,19 @@ def find_or_halt(cache: DocumentCache, name: Name, damage: Damage) -> LiveDocume
     except ApplyHalted as error:
         damage.unfit = error.message
         raise CodeMissing(error.message) from error
+
+
+def look_up(cache: DocumentCache, name: Name, damage: Damage) -> LiveDocument | Obstacle | None:
+    """Return a document for a leader's task, or the obstacle to using it, or None if it has never had a command.
+
+    It loads the document if necessary, and records the replica's faults in `damage`.
+    """
+    try:
+        return find_or_halt(cache, name, damage)
+    except DocumentNotReady as error:
+        return error.obstacle
+    except StaleRoute:
+        return Obstacle.MOVED
+    except StorageDamaged as error:
+        damage.unreadable = error.message
+        return Obstacle.DAMAGED

@@ -12,16 +12,15 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster.errors import ClusterError, Overloaded, StaleRoute, StorageDamaged
-from cluster.errors.not_ready import DocumentCold
-from cluster.errors.obstacles import DocumentNotReady, Obstacle
+from cluster.errors import ClusterError, Overloaded
+from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, SHARED, AccessChecks, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.damage import Damage, find_or_halt
+from cluster.shard.persistence.damage import Damage, look_up
 from cluster.shard.proposals.leader_task import LeaderTask, Occasion
 from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
 from cluster.shard.reads.fanout import Fanout
@@ -183,18 +182,15 @@ class LinkGuard(LeaderTask):
             return  # the tasks are notified when its run ends
 
         self._absent.add(name)
-        try:
-            if (live := find_or_halt(self._cache, name, self._damage)) is not None:
-                self._absent.remove(name)
-                self._leader_tasks.on_change(live, Occasion.LOADED, turn)
-        except StaleRoute:
-            pass
-        except StorageDamaged as error:
-            self._damage.unreadable = error.message
-        except DocumentNotReady as error:
-            self._unloaded[name] = None
-            if isinstance(error, DocumentCold):
-                self._cache.want(name)
+        live = look_up(self._cache, name, self._damage)
+        if live is Obstacle.COLD:
+            self._cache.want(name)
+        if isinstance(live, Obstacle):
+            if live.is_transient:
+                self._unloaded[name] = None
+        elif live is not None:
+            self._absent.remove(name)
+            self._leader_tasks.on_change(live, Occasion.LOADED, turn)
 
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:
         freshness = self._freshness

@@ -10,13 +10,12 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from cluster.errors import StaleRoute, StorageDamaged
-from cluster.errors.not_ready import DocumentBusy
-from cluster.errors.obstacles import DocumentNotReady
+from cluster.errors import StorageDamaged
+from cluster.errors.obstacles import Obstacle
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.persistence.damage import Damage, find_or_halt
+from cluster.shard.persistence.damage import Damage, look_up
 from cluster.shard.storage.keys import document_of
 
 AT_ONCE: Final = 64
@@ -89,20 +88,15 @@ class PendingWorkScanner:
         budget = self._cache.begin_slice()
         while self._names and len(documents) < AT_ONCE and budget.take_row():
             name = self._names.pop()
-            try:
-                live = find_or_halt(self._cache, name, self._damage)
-            except DocumentBusy:
-                self._busy.append(name)
-            except DocumentNotReady:
-                self._again = True
-            except StaleRoute:
-                pass  # a split moved it, so the child shard handles it
-            except StorageDamaged as error:
-                self._damage.unreadable = error.message
+            live = look_up(self._cache, name, self._damage)
+            if live is Obstacle.DAMAGED:
                 break
-            else:
-                if live is not None:
-                    documents.append(live)
+            if live is Obstacle.BUSY:
+                self._busy.append(name)
+            elif isinstance(live, Obstacle):
+                self._again |= live.is_transient
+            elif live is not None:
+                documents.append(live)
         return documents
 
     def _read_on(self, now_ms: float) -> None:
