@@ -17,7 +17,7 @@ import pytest
 
 from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import WITHIN_S, LiveCluster, until
-from cluster.errors import BudgetExceeded
+from cluster.errors import BudgetExceeded, DocumentSuspended
 from cluster.foundation.session.client_events import Settings
 from cluster.node.sizing import memory_bytes_max
 from tests.documents.typescript.project import needs_node
@@ -44,7 +44,7 @@ class Scenario:
 
     keys: one document each, in the order in which their work starts. The event concerns the shard of the last.
     is_large: whether the runs together need more memory than a node has.
-    polls: how often a move or a split is polled before the work is released, because they may wait for it.
+    polls: how often a move, a split or an abort is polled before the work is released.
     interrupted: the nodes that interrupt their runs in an abort.
     """
 
@@ -78,10 +78,15 @@ class Trial:
         self.leader = live.nodes[0]
         # A leader admits the commands of an unknown handler one at a time, so each document gets a space of its own.
         self.documents = [(f"work{number}", key) for number, key in enumerate(scenario.keys)]
+        self.answers = []
 
     def order(self, order, nodes=None):
-        for node in nodes or self.live.nodes:
+        for node in self.live.nodes if nodes is None else nodes:
             held_work.give_order(self.live.local.directory(node), order)
+
+    def count_held(self):
+        """Return the most runs that any node has held. On a busy machine, a shard may have elected another leader."""
+        return max(held_work.count_held(self.live.local.directory(node)) for node in self.live.nodes)
 
     async def shard_of(self, space, key):
         return (await self.live.ask(self.leader, "Where", document={"space": space, "key": key})).shard.shard_id
@@ -105,27 +110,24 @@ class Trial:
 
     async def start_work(self, client, tasks):
         """Start the work on each document once the previous one is paused, or has run without room to pause."""
-        directory = self.live.local.directory(self.leader)
 
         async def has_started(task, held_before):
-            return task.done() or held_work.count_held(directory) > held_before
+            return task.done() or self.count_held() > held_before
 
         self.order(held_work.HOLD)
-        started = []
         for document in self.documents:
-            held_before = held_work.count_held(directory)
-            started.append(tasks.create_task(self.work(client, *document)))
-            await until(partial(has_started, started[-1], held_before), f"the work on {document} is paused")
-        assert held_work.count_held(directory), "no work has paused"
-        return started
+            held_before = self.count_held()
+            self.answers.append(tasks.create_task(self.work(client, *document)))
+            await until(partial(has_started, self.answers[-1], held_before), f"the work on {document} is paused")
+        assert self.count_held(), "no work has paused"
 
     async def work(self, client, space, key):
         """Return the checksum, or None if its run was aborted."""
-        if self.scenario.kind in ("view", "upgrade"):
-            return (await client.read(space, key)).value.get("checksum")
         try:
+            if self.scenario.kind in ("view", "upgrade"):
+                return (await client.read(space, key)).value.get("checksum")
             return (await client.send(space, key, "work", self.worker.work)).value
-        except BudgetExceeded:
+        except (BudgetExceeded, DocumentSuspended):
             return None
 
     # -- events ----------------------------------------------------------------------------------------------------------
@@ -138,7 +140,6 @@ class Trial:
 
     async def checkpoint(self, shard):
         await self.live.ask(self.leader, "Checkpoint", shard_id=shard, timeout_s=WITHIN_S)
-        self.order(held_work.RELEASE)
 
     async def move(self, shard):
         ends = {"from_node": self.leader.node_id, "to_node": self.live.nodes[-1].node_id}
@@ -160,33 +161,43 @@ class Trial:
     async def abort(self, shard):
         interrupted = [self.live.nodes[number] for number in self.scenario.interrupted]
         self.order(held_work.INTERRUPT, interrupted)
-        if self.leader not in interrupted:
-            self.order(held_work.RELEASE, [self.leader])
 
-    async def release_during(self, is_done):
+        async def is_done():
+            return all(answer.done() for answer in self.answers)
+
+        await self.release_during(is_done, spared=interrupted)
+
+    async def release_during(self, is_done, spared=()):
+        """Poll an event that may have to wait for the work, and release the nodes that are not spared after some polls."""
         polls = iter(range(self.scenario.polls))
 
         async def poll():
             if next(polls, None) is None:
-                self.order(held_work.RELEASE)
+                self.order(held_work.RELEASE, [node for node in self.live.nodes if node not in spared])
             return await is_done()
 
         await until(poll, f"the {self.scenario.event} is complete")
-        self.order(held_work.RELEASE)
 
     # -- checks ----------------------------------------------------------------------------------------------------------
 
     async def check_answer(self, client, document, checksum):
         """Check that the work took effect exactly once, unless it was aborted, and that all replicas agree."""
-        marks = (await client.read(*document)).value["marks"]
+
+        async def read_marks():
+            return (await client.read(*document)).value["marks"]
+
         may_fail = self.scenario.event == "abort"
         assert checksum == workers.CHECKSUM or (may_fail and checksum is None)
         if self.scenario.kind == "upgrade":
-            assert marks == [workers.UPGRADED] or (may_fail and marks == [])
+            if may_fail:
+                await client.admin("RetryUpgrades", space=document[0])
+                await until(read_marks, f"{document} is upgraded")
+            assert await read_marks() == [workers.UPGRADED]
         elif self.scenario.kind == "view" or checksum is None:
-            assert marks == []
+            assert await read_marks() == []
         else:
-            assert marks == [workers.WORKED]
+            assert await read_marks() == [workers.WORKED]
+
         replicas = await self.live.converged(*document, 1)
         assert len({each.record_hash for each in replicas.values()}) == 1
 
@@ -248,11 +259,11 @@ async def test_paused_work_survives_every_event(seed, folder, launcher, build_wo
         await trial.prepare(client)
         shard = await trial.shard_of(*trial.documents[-1])
         async with asyncio.TaskGroup() as tasks:
-            started = await trial.start_work(client, tasks)
+            await trial.start_work(client, tasks)
             await getattr(trial, scenario.event)(shard)
-        trial.order(held_work.RELEASE)
+            trial.order(held_work.RELEASE)
 
-        for document, task in zip(trial.documents, started, strict=True):
+        for document, task in zip(trial.documents, trial.answers, strict=True):
             await trial.check_answer(client, document, task.result())
         for node in live.nodes:
             await trial.check_memory(node)
