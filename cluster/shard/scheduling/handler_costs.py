@@ -31,7 +31,8 @@ class HandlerCost:
     background: whether no client sends the runs. No other queue sizes them, so the window also shrinks to two time slices.
     bursts: whether one event, such as a time or a changed link, starts runs in many documents. Each burst then starts slowly.
     known: the recent costs by (key, principal), and by (key, "") for any principal. Empty while all runs are cheap.
-    each_ms: the recent cost of one run, or None. Cheap runs count only while `Scheduler` examines their space.
+    is_paced: whether `upgrade_pace` sizes batches of the runs.
+    each_ms: the recent cost of one such run, or None before the first.
     waiting: the shards with commands that wait for room in the window.
     """
 
@@ -46,14 +47,16 @@ class HandlerCost:
         "bursts",
         "each_ms",
         "in_flight",
+        "is_paced",
         "known",
         "waiting",
         "window",
     )
 
-    def __init__(self, *, background: bool = False, bursts: bool = False) -> None:
+    def __init__(self, *, background: bool = False, bursts: bool = False, is_paced: bool = False) -> None:
         self.background = background
         self.bursts = bursts
+        self.is_paced = is_paced
         self.window = 1
         self._earned = 0
         """The window before a pause, which is restored if the first run after it is cheap."""
@@ -136,6 +139,10 @@ class HandlerCost:
             known[who] = max(took_ms, known.pop(who, 0.0) / 2)
         while len(known) > REMEMBERED_MAX:
             del known[next(iter(known))]
+
+    def record_batch(self, runs: int, took_ms: float) -> None:
+        """Update `each_ms`. It rises immediately and falls by halves, because documents differ."""
+        self.each_ms = max(took_ms / runs, (self.each_ms or 0.0) / 2)
 
     def _sample(self, key: str, took_ms: float) -> None:
         """Update the prediction for unknown documents. It is the second highest cost, so one bad document cannot raise it."""

@@ -356,6 +356,16 @@ def test_a_command_is_expensive_as_soon_as_it_pauses_and_until_a_cheap_run(spent
     assert node.cost().expected_ms("a", ANN) == expected_ms / 2
 
 
+def test_cheap_upgrades_are_measured_only_on_request_and_without_stalls():
+    node, costs = Node(cpu_ms=8.0), []
+    upgrade = (LogCommand(CommandKind.UPGRADE, *A, "", b"", "", b"", 0, 0, b""), 1)
+    for change, took_ms in (str, 2.0), (node.scheduler.start_measuring, 30.0), (str, 2.0), (node.scheduler.stop_measuring, 6.0):
+        change("shop")
+        node.apply(took_ms, upgrade, upgrade)
+        costs.append(node.scheduler.upgrade_ms("shop"))
+    assert costs == [None, 4.0, 2.0, 2.0]
+
+
 def test_a_paused_command_is_charged_for_all_of_its_slices():
     node = Node(cpu_ms=1.0)
     node.scheduler.record_entry([make_command()], [], {A: 1.0}, leads=True, paused_ms=99.0)
