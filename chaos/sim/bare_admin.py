@@ -90,9 +90,13 @@ class BareClusterAccess(ClusterAccess):
         async def ask(operation: Operation, timeout_ms: float) -> Reply:
             return node.call(operation)
 
+        async def run_long(work: Callable[[], Any]) -> Any:
+            return work()
+
         loop.wake = wake
         system = SystemDocumentClient(node.core, ask, entropy=lambda size: b"")
         parts = {"core": node.core, "engine": node.engine, "loop": loop, "system_document": system}
+        parts["code"] = SimpleNamespace(run_long=run_long)
         parts["safety_copies"] = MemorySafetyCopies(lambda: node.engine)
         return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms, wall_ms=self.operator_ms))
 

@@ -7728,6 +7728,7 @@ class SurveyReplicasResponse(_message.Message):
     RECORDED_REPLICA_ID_FIELD_NUMBER: _builtins.int
     NO_ROOM_FIELD_NUMBER: _builtins.int
     KNOWN_ACCESS_FIELD_NUMBER: _builtins.int
+    ERASURES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that served the request."""
     shard_map_version: _builtins.int
@@ -7742,6 +7743,8 @@ class SurveyReplicasResponse(_message.Message):
     """If the node rejects commands because it is low on disk space, a description of that."""
     known_access: _builtins.bytes
     """The roles, revocations and deleted spaces in this node's copy of the cluster metadata, in an internal format."""
+    erasures: _builtins.bytes
+    """The `erasures` of the last BarNodes call that had them."""
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the request's `lost` that this node considers alive."""
@@ -7818,10 +7821,11 @@ class SurveyReplicasResponse(_message.Message):
         recorded_replica_id: _builtins.int = ...,
         no_room: _builtins.str = ...,
         known_access: _builtins.bytes = ...,
+        erasures: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "known_access", b"known_access", "no_room", b"no_room", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "erasures", b"erasures", "evidence", b"evidence", "heard", b"heard", "known", b"known", "known_access", b"known_access", "no_room", b"no_room", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -8276,6 +8280,7 @@ class BarNodesRequest(_message.Message):
     HAS_PLAN_FIELD_NUMBER: _builtins.int
     LINE_FIELD_NUMBER: _builtins.int
     KNOWN_ACCESS_FIELD_NUMBER: _builtins.int
+    ERASURES_FIELD_NUMBER: _builtins.int
     has_plan: _builtins.bool
     """Whether `continuations` contains the complete plan. The call returns INVALID_REQUEST if this field is false."""
     line: _builtins.int
@@ -8285,6 +8290,10 @@ class BarNodesRequest(_message.Message):
     known_access: _builtins.bytes
     """The merged `known_access` of the survivors. If the plan recovers the system shard, the node stores it and includes it in
     later surveys, so that an interrupted recovery loses no revocation.
+    """
+    erasures: _builtins.bytes
+    """The erasures that the recovery has yet to repeat, in an internal format. If set, the node stores them in place of the
+    earlier ones, and includes them in later surveys, so that an interrupted recovery forgets none.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -8305,10 +8314,11 @@ class BarNodesRequest(_message.Message):
         has_plan: _builtins.bool = ...,
         line: _builtins.int = ...,
         known_access: _builtins.bytes = ...,
+        erasures: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "known_access", b"known_access", "line", b"line", "lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "erasures", b"erasures", "has_plan", b"has_plan", "known_access", b"known_access", "line", b"line", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -38,6 +38,7 @@ _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _AGREED = b"\x00agreed"
 _KNOWN_ACCESS = b"\x00known-access"
+_ERASURES = b"\x00erasures"
 _ENDED_TIMELINES = b"\x00ended-lines"
 _TIMELINE_CEILING = b"\x00line-ceiling"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
@@ -237,6 +238,15 @@ def known_access(engine: Engine) -> KnownAccess:
 
 def remember_known_access(batch: Batch, known: KnownAccess) -> None:
     _put(batch, _KNOWN_ACCESS, msgspec.msgpack.encode(known))
+
+
+def pending_erasures(engine: Engine) -> bytes:
+    """Return the erasures that a recovery has yet to repeat, as its command has encoded them."""
+    return _get(engine, _ERASURES) or b""
+
+
+def remember_pending_erasures(batch: Batch, erasures: bytes) -> None:
+    _put(batch, _ERASURES, erasures)
 
 
 def ended_timelines(engine: Engine) -> dict[ShardId, int]:

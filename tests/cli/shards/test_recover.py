@@ -14,10 +14,9 @@ from cluster.cli.shards.recovery_archive import ArchiveSettings, configured_arch
 from cluster.errors import Applied, Unavailable, UnknownDocument
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.ids import DocumentId
-from cluster.node.restore.catalog.replayed import Erasure
-from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.admin.recovery import Recovery
+from cluster.tools.admin.recovery_erasures import PendingErasure
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.v1.admin_pb2 import ArchiveProgress
 from tests.cli.printed_rows import rows_in
@@ -254,20 +253,20 @@ async def test_a_recovery_executes_only_the_plan_that_was_previewed(pair, tmp_pa
 @pytest.mark.parametrize("last", [{}, Unavailable("no leader")])
 async def test_lost_erasures_are_repeated_or_named(node: ScriptedNode, tmp_path, monkeypatch, last) -> None:
     async def carry_out(work, plan, *_):
-        erasures = [Erasure(index, 0, DocumentId("chat", key), key == "d") for index, key in enumerate("abcd")]
-        work.repeatable_erasures = {ErasureMarkerName(1, 0, each.entry, 0): each for each in erasures}
+        work.pending_erasures = [PendingErasure(DocumentId("chat", key), key == "d", 1) for key in "abcd"]
         return plan
 
     monkeypatch.setattr(Recovery, "carry_out", carry_out)
     replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
     node.answers["GetStatus"] = [{"node_id": "n1"}]
     node.answers["SurveyReplicas"] = surveyed({"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]})
+    node.answers |= {"InspectDocument": [{}], "BarNodes": [{}]}
     node.answers["EraseDocument"] = [{}, UnknownDocument("lost"), Unavailable("not archived", applied=Applied.YES), last]
     done = await typed(node, tmp_path, *RECOVER)
     erased = [(each["document"]["key"], each["history"]) for each in node.asked("EraseDocument")]
     assert erased == [("a", False), ("b", False), ("c", False), ("d", True)]
     assert done.code == (Exit.NO if last else Exit.DONE)
-    assert ("not erased: the history of chat/d" in done.out) == bool(last)
+    assert ("not be erased: the history of chat/d" in done.out) == bool(last)
 
 
 async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:

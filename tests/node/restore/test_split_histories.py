@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 from msgspec.structs import replace
 
@@ -235,7 +237,7 @@ def test_a_recovery_warns_of_the_erasures_that_it_loses() -> None:
     assert lost() == [PARENT]
 
 
-def test_a_recovery_repeats_the_erasures_that_follow_a_gap_in_the_archive() -> None:
+def with_erasure_after_a_gap() -> Cluster:
     cluster = Cluster()
     cluster.erase(LOW)
     cluster.isolate("n1")
@@ -245,10 +247,36 @@ def test_a_recovery_repeats_the_erasures_that_follow_a_gap_in_the_archive() -> N
     cluster.erase(HIGH, history=False)
     lose_nodes(cluster.world, "n2", "n3")
     cluster.drop(lambda part: part.shard == PARENT and before < part.last <= gap)
+    return cluster
 
+
+def test_a_recovery_repeats_the_erasures_that_follow_a_gap_in_the_archive() -> None:
+    cluster = with_erasure_after_a_gap()
     work = command(cluster.world, "n2", "n3", store=cluster.store)
     run_command(work.plan(), cluster.world.run)
-    assert [each.subject for each in work.repeatable_erasures.values()] == [f"tally/{HIGH}"]
+    assert [each.subject for each in work.pending_erasures] == [f"tally/{HIGH}"]
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_a_resumed_recovery_repeats_the_erasures_once_and_spares_a_new_document(monkeypatch, is_reused) -> None:
+    cluster = with_erasure_after_a_gap()
+    world = cluster.world
+    recover(world, "n2", "n3", store=cluster.store)  # it ends before the erasures
+    world.restart_all()
+    world.run(3_000)
+    if is_reused:
+        client = world.client("n1")
+        assert client.insist(Kind.DELETE, HIGH).failure is None
+        assert client.insist(Kind.CREATE, HIGH).failure is None
+
+    monkeypatch.setattr("cluster.tools.admin.recovery.repeat_erasure", erase := AsyncMock())
+    steps = []
+    for _ in range(2):
+        work = command(world, "n2", "n3")
+        assert run_command(work.plan(), world.run).done
+        run_command(work.repeat_erasures(steps.append), world.run)
+    assert [call.args[1].subject for call in erase.call_args_list] == ([] if is_reused else [f"tally/{HIGH}"])
+    assert ["its key has a new document" in step for step in steps] == [is_reused]
 
 
 def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
