@@ -29,7 +29,7 @@ KINDS = ("command", "view", "load", "upgrade")
 LANGUAGES = ("python", "typescript", "webassembly")
 COMBINATIONS = list(product(LANGUAGES, KINDS, EVENTS))
 SEEDS_IN_CI = (0, 8, 141)
-"""They cover SIGTERM during commands, large runs with cycles, and a checkpoint while all threads serve calls of other shards."""
+"""They cover SIGTERM during commands, large runs with cycles, and a checkpoint while all threads serve other shards."""
 SHARDS = 4
 CACHE_BYTES = 64 << 20
 SETTINGS = {"placement": "off", "shutdown_delay_ms": 0, "cache_bytes_max": CACHE_BYTES}
