@@ -5,7 +5,8 @@ exempt, and other large ones stand still while they exceed it.
 
 Invariants
 - No run waits for another while that one stands still (`stands_still`).
-- The paused runs hold at most the budget, a little for each small run, and what the largest one needs.
+- The paused runs hold at most the budget, a little for each small run, and what the largest one needs. A run that may
+  not pause comes on top.
 """
 
 from __future__ import annotations
@@ -58,12 +59,12 @@ class PausedWork:
     @contextmanager
     def finishing(self) -> Iterator[None]:
         """Wrap a block that resumes runs until they end, without returning to the node's loop."""
-        assert not self.is_finishing, "a run that is being finished does not finish others"
+        was_finishing = self.is_finishing
         self.is_finishing = True
         try:
             yield
         finally:
-            self.is_finishing = False
+            self.is_finishing = was_finishing
 
     def cancel_all(self) -> None:
         """Cancel all runs. Their documents must never be used or saved afterward."""

@@ -23,6 +23,8 @@ UNFROZEN_MAX: Final = 100_000
 """The number of objects that wait for a run outside of author code. It bounds the collection that must visit them again."""
 OUTLIVED_MAX: Final = 10_000
 """The number of objects from before all paused runs that may stay unfrozen, because freezing them must thaw the others."""
+THAW_COST: Final = 4
+"""Roughly the time to thaw an object, as a multiple of the time that a collection spends on it."""
 REST_PER_COLLECTION: Final = 10
 """While other runs are paused, the time between two collections of all unfrozen objects, as a multiple of their duration."""
 
@@ -47,7 +49,7 @@ class RunGarbage:
 
         self._follow_runs()
         outlived = self._count_outlived()
-        if not self._first or outlived > max(OUTLIVED_MAX, len(self._ids) - outlived):
+        if not self._first or outlived > max(OUTLIVED_MAX, THAW_COST * (len(self._ids) - outlived)):
             self._collect_unfrozen(now_ms)
             with self.sparing():
                 collect_young(now_ms)
