@@ -5,7 +5,8 @@
     + interval       still no ack: accuse it
 
 The timeout depends on the member's round-trip time. Both interval and timeout grow as this node's local health degrades. A
-probe during which this process stalled makes no accusation.
+probe during which this process stalled makes no accusation. A member whose round-trip time is unknown is assumed to be as
+distant as the farthest of those that have recently responded.
 
 An ack counts only if it matches the probe's (sequence, member, generation) and comes from the member or a chosen helper.
 """
@@ -31,6 +32,10 @@ RELAY_MS_MAX: Final = 10_000
 """The maximum time that a helper waits for an ack."""
 RTT_UNKNOWN: Final = 0.25
 """The assumed round-trip time before the first measurement, as a fraction of the probe timeout."""
+FARTHEST_DECAY: Final = 15 / 16
+"""The factor by which each ack shrinks the longest known round trip, so that an outlier is forgotten."""
+LATE_PERIODS: Final = 2
+"""The number of periods within which the ack of a failed probe still indicates a distance. A later one indicates a pause."""
 RELAYS_MAX: Final = 1024
 """The maximum number of indirect pings that a helper has in flight. Further requests are nacked immediately."""
 
@@ -138,9 +143,11 @@ class Prober:
 
     __slots__ = (
         "_config",
+        "_farthest_ms",
         "_health",
         "_members",
         "_outbox",
+        "_overdue",
         "_period_ms",
         "_probes",
         "_random",
@@ -167,6 +174,10 @@ class Prober:
         self._schedule = ProbeSchedule(source)
         self._sequence = source.getrandbits(32)
         self._probes: dict[int, Probe] = {}
+        self._overdue: dict[int, Probe] = {}
+        """The recently failed probes of members whose round-trip time is unknown, and may just be longer than a probe."""
+        self._farthest_ms = 0.0
+        """The longest round-trip time among the members that have recently responded."""
         self._relays: dict[int, Relay] = {}
         self._streams: dict[int, tuple[NodeId, int]] = {}
         """The (node, generation) that each stream ping targets. The request may outlive its probe."""
@@ -200,7 +211,7 @@ class Prober:
         for sequence, probe in [item for item in self._probes.items() if item[1].deadline_ms <= now_ms]:
             if probe.indirect or probe.verdict_ms <= now_ms:
                 del self._probes[sequence]
-                self._judge(probe, now_ms)
+                self._judge(sequence, probe, now_ms)
             else:
                 self._ask_helpers(sequence, probe, now_ms)
         if (self.early_ms if awake else self._period_ms) <= now_ms:
@@ -222,6 +233,8 @@ class Prober:
     def _start_period(self, now_ms: int) -> None:
         interval_ms = self._health.scale(self._config.probe_interval_ms)
         self._period_ms = max(now_ms, self._period_ms) + interval_ms
+        if self._overdue:
+            self._overdue = {sequence: probe for sequence, probe in self._overdue.items() if self._is_recent(probe, now_ms)}
         if self._members.leaving:
             return
         for node in self._schedule.take(self._members.profile.probes_per_period(self._members.size), self._is_live):
@@ -232,9 +245,13 @@ class Prober:
             member.reach.probed_ms = now_ms
             self._sequence += 1
             timeout_ms = self._health.scale(self._config.probe_timeout_at_rtt_ms(member.reach.rtt_high_ms))
-            timeout_ms, lasts_ms = self._config.stretch_probe(timeout_ms, interval_ms, member.reach.rtt_ms)
+            rtt_ms = self._farthest_ms if member.reach.rtt_high_ms is None else member.reach.rtt_ms
+            timeout_ms, lasts_ms = self._config.stretch_probe(timeout_ms, interval_ms, rtt_ms)
             self._probes[self._sequence] = Probe(node, member.alive.generation, now_ms, timeout_ms, lasts_ms)
             self._ping(endpoint_of(member), self._sequence, member)
+
+    def _is_recent(self, probe: Probe, now_ms: int) -> bool:
+        return now_ms - probe.started_ms <= LATE_PERIODS * self._config.probe_interval_ms
 
     def _is_heard(self, member: Member, now_ms: int) -> bool:
         """Whether the probe can be skipped because the data path reaches the member and the last probe was recent."""
@@ -284,7 +301,7 @@ class Prober:
             self._streams[stream] = probe.node, probe.generation
         self._outbox.ask_data_path(probe.node)
 
-    def _judge(self, probe: Probe, now_ms: int) -> None:
+    def _judge(self, sequence: int, probe: Probe, now_ms: int) -> None:
         """Accuse a member that responded on no path. Each helper that sent no nack degrades this node's local health."""
         if probe.stalled:
             return
@@ -294,6 +311,8 @@ class Prober:
         member = self._members.get(probe.node)
         if member is not None and member.reach.data is False:
             probe.paths |= Path.DATA
+        if member is not None and member.reach.rtt_high_ms is None:
+            self._overdue[sequence] = probe
         self._members.accuse(probe.node, probe.generation, probe.paths, now_ms)
         self._remind_ms = now_ms
 
@@ -361,6 +380,8 @@ class Prober:
         probe = self._probes.get(ack.sequence)
         if probe is None or not probe.answered_by(sender, ack.node, ack.generation):
             self._members.refusals[RejectReason.UNEXPECTED_ACK] += 1
+            if sender == ack.node and not stream:
+                self._measure_late(ack, now_ms)
             return
 
         del self._probes[ack.sequence]
@@ -368,7 +389,21 @@ class Prober:
         member = self._members.get(ack.node)
         if member is not None and sender == ack.node and not stream and not probe.stalled:
             member.reach.datagram = True
-            member.reach.record(now_ms - probe.started_ms)
+            self._measure(member, probe, now_ms)
+
+    def _measure_late(self, ack: Ack, now_ms: int) -> None:
+        """Learn a member's distance from the ack of a failed probe. Otherwise every later probe would be too short as well."""
+        probe = self._overdue.get(ack.sequence)
+        member = self._members.get(ack.node)
+        if probe is None or member is None or not probe.answered_by(ack.node, ack.node, ack.generation):
+            return
+        del self._overdue[ack.sequence]
+        if self._is_recent(probe, now_ms):
+            self._measure(member, probe, now_ms)
+
+    def _measure(self, member: Member, probe: Probe, now_ms: int) -> None:
+        member.reach.record(now_ms - probe.started_ms)
+        self._farthest_ms = max(member.reach.rtt_ms, self._farthest_ms * FARTHEST_DECAY)
 
     def on_nack(self, sender: NodeId, nack: Nack) -> None:
         probe = self._probes.get(nack.sequence)
