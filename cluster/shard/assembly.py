@@ -81,7 +81,16 @@ class Dependencies:
     def new_batcher(self, replica: ShardReplica) -> Batcher:
         """See BatcherFactory."""
         voters = _Voters(replica.raft, replica.members, self.programs.compilations, self.files)
-        return Batcher(replica.cache, replica.damage, replica.access_checks, self.batcher, self.commands_max, voters, voters)
+        return Batcher(
+            replica.cache,
+            replica.damage,
+            replica.access_checks,
+            self.batcher,
+            self.commands_max,
+            voters,
+            voters,
+            voters.have_reported,
+        )
 
 
 class _Voters:
@@ -110,6 +119,10 @@ class _Voters:
     def __call__(self, code_hash: bytes) -> bool:
         """Whether a quorum has compiled the bundle."""
         return self._agree(lambda node: self._compilations.has(node, code_hash))
+
+    def have_reported(self, code_hash: bytes) -> bool:
+        """Whether a quorum has ever reported the bundle to this process."""
+        return self._agree(lambda node: self._compilations.has_or_had(node, code_hash))
 
     def hold(self, upload: str) -> bool:
         """Whether a quorum stores the upload."""

@@ -125,15 +125,17 @@ def test_a_retry_may_differ_only_if_other_code_may_have_encoded_it() -> None:
     assert [spelt_otherwise(parts.live("b"), each, refused) for each in (parts.create("b"), parts.add("b", 1))] == [True, False]
 
 
-def test_code_is_no_longer_arriving_once_a_report_of_it_is_discarded() -> None:
+def test_a_discarded_report_is_remembered_until_its_code_is_dropped() -> None:
     known = Compilations()
-    known.arriving = {b"reported", b"other"}
     for node, code in [("n1", b"reported"), ("n2", b"other")]:
         before = known.revision
         assert [known.note_compiled(node, code) for _ in range(2)] == [True, False]
         assert known.revision > before
     known.forget_node("n1")
-    assert known.arriving == {b"other"}
+    assert not known.has("n1", b"reported")
+    assert [known.has_or_had(node, b"reported") for node in ("n1", "n2")] == [True, False]
+    known.keep([b"other"])
+    assert [known.has_or_had("n1", b"reported"), known.has_or_had("n2", b"other")] == [False, True]
 
 
 def test_after_a_failed_upgrade_unlisted_code_goes_directly_to_the_latest(monkeypatch: pytest.MonkeyPatch) -> None:

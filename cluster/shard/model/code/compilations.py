@@ -24,16 +24,18 @@ class Compilations:
     own: the bundles that this node has compiled.
     engines: the engine that runs each of those bundles on this node. Bundles that run as Python are not listed.
     wanted: the bundles that a leader on this node is waiting for.
-    arriving: the bundles that were deployed while this process ran, and of which it has discarded no report. Nodes report
-    these unasked, so one that is not listed is still compiling. Of any other bundle, it may just not have been asked.
+    arriving: the bundles that were deployed while this process ran. Nodes report these unasked, so one that has never reported
+    such a bundle is still compiling it. Of any other bundle, it may just not have been asked.
     revision: incremented by every change that may allow a document to be upgraded.
     """
 
-    __slots__ = ("_heard", "arriving", "engines", "own", "revision", "wanted")
+    __slots__ = ("_forgotten", "_heard", "arriving", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
         """The engine that each node uses, by code hash and node."""
+        self._forgotten: dict[bytes, set[NodeId]] = {}
+        """The nodes whose reports have been discarded, by code hash."""
         self.own: set[bytes] = set()
         self.engines: dict[bytes, str] = {}
         self.wanted: dict[bytes, None] = {}
@@ -53,7 +55,7 @@ class Compilations:
         """Forget a node whose connection broke, because it may return with a different disk."""
         for code_hash, nodes in self._heard.items():
             if nodes.pop(node, None) is not None:
-                self.arriving.discard(code_hash)
+                self._forgotten.setdefault(code_hash, set()).add(node)
 
     def voters_changed(self) -> bool:
         """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
@@ -67,6 +69,7 @@ class Compilations:
         """Forget all code except `codes`."""
         kept = set(codes)
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
+        self._forgotten = {code: nodes for code, nodes in self._forgotten.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
         self.own &= kept
         self.arriving &= kept
@@ -76,6 +79,10 @@ class Compilations:
     def has(self, node: NodeId, code_hash: bytes) -> bool:
         """Whether a node has reported that it has compiled this code, with the same engine as this node."""
         return self._heard.get(code_hash, NO_ENTRIES).get(node) == self.engines.get(code_hash, "")
+
+    def has_or_had(self, node: NodeId, code_hash: bytes) -> bool:
+        """Whether a node has reported this code, even if its connection has broken since. Other nodes may still count on it."""
+        return self.has(node, code_hash) or node in self._forgotten.get(code_hash, ())
 
     def want(self, code_hash: bytes) -> None:
         """Record that a leader on this node needs to know which nodes have this code."""

@@ -311,6 +311,24 @@ def test_the_old_code_serves_again_if_no_quorum_compiles_the_new_code_after_a_re
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
+@pytest.mark.parametrize("with_leader", [False, True])
+def test_writes_wait_for_a_compilation_only_if_a_dead_node_may_have_completed_a_quorum(with_leader: bool) -> None:
+    world, client = started("a", shards=1)
+    leader = world.leader("a")
+    dying, slow = world.others(leader)
+    for node in [slow] if with_leader else [slow, leader]:
+        node.core.code.compilations._compile = lambda code_hash: False
+    deploy(world, client, SECOND)
+    world.run(100)
+    dying.crash()
+    world.run(100)
+
+    client = world.client(leader.name)
+    reply = client.call(Kind.SEND, "a", "add", {"amount": 1})
+    assert (reply.failure is not None) == with_leader
+    assert code_of(world, "a") == bundle_hash(BUNDLE)
+
+
 def test_documents_that_cannot_be_reverted_stay_until_the_next_deployment() -> None:
     world, client = started("a")
     deploy(world, client, SECOND)
