@@ -10,10 +10,13 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import Checker
 from chaos.checkers.polling import TIMER_MS_MIN
 from chaos.checkers.violation import Violation
+from cluster.foundation.session.operations import Kind
 from cluster.ids import NodeId
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.waiting import reads
 
 if TYPE_CHECKING:
+    from chaos.checkers.history import Call
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
@@ -26,6 +29,9 @@ class BusyLoops(Checker):
 
     A turn that continues one of the simulator's long pauses does useful work. It counts only if something else also requests
     the next turn.
+
+    Some seeds let a node answer only one read per turn, so that a few clients can keep it saturated with queries. There, a
+    query that a client completes counts like a command, but only for the nodes that have a backlog of reads.
     """
 
     def __init__(self, world: World) -> None:
@@ -37,6 +43,12 @@ class BusyLoops(Checker):
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         self._turns[node.name] = 0
+
+    def answered(self, call: Call) -> None:
+        if reads.READS_AT_ONCE == 1 and call.kind is Kind.QUERY and call.ok:
+            for node in self.world.running():
+                if any(replica.read_server.waiting.answerable(replica.applied) for replica in node.core.replicas.values()):
+                    self._turns[node.name] = 0
 
     def resumed(self, node: SimulatedNode) -> None:
         self._resumed.add(node.name)

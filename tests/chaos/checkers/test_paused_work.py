@@ -17,6 +17,7 @@ from chaos.sim.pauses import LONG_SLICES, SLICES, _Pauses
 from chaos.sim.world import World
 from cluster.documents.fibers import FIBERS, Paused, may_pause, pausable
 from cluster.documents.meter import METER, pause_point
+from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 RING = LogCommand(CommandKind.SEND, balances.SPACE, "t0", "ring", b"{}", "c0@sim", b"", 0, 0, b"")
@@ -71,6 +72,33 @@ def test_several_long_pauses_are_not_a_busy_loop_but_the_turns_after_them_count(
     run_pauses(world, node, checker, LONG_SLICES)
 
     with pytest.raises(Violation, match=f"ran {TURNS_MAX + 1} turns"):
+        checker.turned(node)
+
+
+@pytest.mark.parametrize(
+    ("at_once", "has_backlog", "kind", "ok", "is_progress"),
+    [
+        (1, True, Kind.QUERY, True, True),
+        (64, True, Kind.QUERY, True, False),
+        (1, False, Kind.QUERY, True, False),
+        (1, True, Kind.SEND, True, False),
+        (1, True, Kind.QUERY, False, False),
+    ],
+)
+def test_a_backlog_of_reads_is_no_busy_loop_while_queries_complete(
+    world, monkeypatch, at_once, has_backlog, kind, ok, is_progress
+):
+    monkeypatch.setattr("cluster.shard.waiting.reads.READS_AT_ONCE", at_once)
+    node, checker = never_waiting(world)
+    world.running = lambda: [node]
+    node.core.replicas = {1: Stub(applied=7, read_server=Stub(waiting=Stub(answerable=lambda applied: has_backlog)))}
+    for _ in range(TURNS_MAX):
+        checker.turned(node)
+
+    checker.answered(Stub(kind=kind, ok=ok))
+    for _ in range(TURNS_MAX * is_progress):
+        checker.turned(node)
+    with pytest.raises(Violation, match="busy loop"):
         checker.turned(node)
 
 
