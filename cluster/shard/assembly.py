@@ -89,7 +89,7 @@ class Dependencies:
             self.commands_max,
             voters,
             voters,
-            voters.have_reported,
+            voters.had_compiled,
         )
 
 
@@ -120,9 +120,9 @@ class _Voters:
         """Whether a quorum has compiled the bundle."""
         return self._agree(lambda node: self._compilations.has(node, code_hash))
 
-    def have_reported(self, code_hash: bytes) -> bool:
-        """Whether a quorum has ever reported the bundle to this process."""
-        return self._agree(lambda node: self._compilations.has_or_had(node, code_hash))
+    def had_compiled(self, code_hash: bytes) -> bool:
+        """Whether a quorum had compiled the bundle before a broken connection cost this node a report."""
+        return self._agree(lambda node: self._compilations.had(node, code_hash))
 
     def hold(self, upload: str) -> bool:
         """Whether a quorum stores the upload."""

@@ -133,9 +133,11 @@ def test_a_discarded_report_is_remembered_until_its_code_is_dropped() -> None:
         assert known.revision > before
     known.forget_node("n1")
     assert not known.has("n1", b"reported")
-    assert [known.has_or_had(node, b"reported") for node in ("n1", "n2")] == [True, False]
+    known.note_compiled("n2", b"reported")
+    assert [known.had(node, b"reported") for node in ("n1", "n2")] == [True, False], "both never had the code at once"
+    known.forget_node("n2")
     known.keep([b"other"])
-    assert [known.has_or_had("n1", b"reported"), known.has_or_had("n2", b"other")] == [False, True]
+    assert [known.had("n1", b"reported"), known.had("n2", b"other")] == [False, True]
 
 
 def test_after_a_failed_upgrade_unlisted_code_goes_directly_to_the_latest(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,13 +29,13 @@ class Compilations:
     revision: incremented by every change that may allow a document to be upgraded.
     """
 
-    __slots__ = ("_forgotten", "_heard", "arriving", "engines", "own", "revision", "wanted")
+    __slots__ = ("_former", "_heard", "arriving", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
         """The engine that each node uses, by code hash and node."""
-        self._forgotten: dict[bytes, set[NodeId]] = {}
-        """The nodes whose reports have been discarded, by code hash."""
+        self._former: dict[bytes, set[NodeId]] = {}
+        """The nodes that were listed for each bundle whenever one of its reports was discarded."""
         self.own: set[bytes] = set()
         self.engines: dict[bytes, str] = {}
         self.wanted: dict[bytes, None] = {}
@@ -55,7 +55,7 @@ class Compilations:
         """Forget a node whose connection broke, because it may return with a different disk."""
         for code_hash, nodes in self._heard.items():
             if nodes.pop(node, None) is not None:
-                self._forgotten.setdefault(code_hash, set()).add(node)
+                self._former.setdefault(code_hash, set()).update(nodes, [node])
 
     def voters_changed(self) -> bool:
         """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
@@ -69,7 +69,7 @@ class Compilations:
         """Forget all code except `codes`."""
         kept = set(codes)
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
-        self._forgotten = {code: nodes for code, nodes in self._forgotten.items() if code in kept}
+        self._former = {code: nodes for code, nodes in self._former.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
         self.own &= kept
         self.arriving &= kept
@@ -80,9 +80,9 @@ class Compilations:
         """Whether a node has reported that it has compiled this code, with the same engine as this node."""
         return self._heard.get(code_hash, NO_ENTRIES).get(node) == self.engines.get(code_hash, "")
 
-    def has_or_had(self, node: NodeId, code_hash: bytes) -> bool:
-        """Whether a node has reported this code, even if its connection has broken since. Other nodes may still count on it."""
-        return self.has(node, code_hash) or node in self._forgotten.get(code_hash, ())
+    def had(self, node: NodeId, code_hash: bytes) -> bool:
+        """Whether a node was listed for this code when a report was discarded. If a quorum was, upgrades may have begun."""
+        return node in self._former.get(code_hash, ())
 
     def want(self, code_hash: bytes) -> None:
         """Record that a leader on this node needs to know which nodes have this code."""

@@ -311,21 +311,23 @@ def test_the_old_code_serves_again_if_no_quorum_compiles_the_new_code_after_a_re
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
-@pytest.mark.parametrize("with_leader", [False, True])
-def test_writes_wait_for_a_compilation_only_if_a_dead_node_may_have_completed_a_quorum(with_leader: bool) -> None:
+@pytest.mark.parametrize("leader_compiles", ["before", "after", "never"])
+def test_writes_wait_for_a_compilation_only_if_a_dead_node_has_been_part_of_a_quorum(leader_compiles: str) -> None:
     world, client = started("a", shards=1)
     leader = world.leader("a")
     dying, slow = world.others(leader)
-    for node in [slow] if with_leader else [slow, leader]:
+    for node in [slow] if leader_compiles == "before" else [slow, leader]:
         node.core.code.compilations._compile = lambda code_hash: False
     deploy(world, client, SECOND)
     world.run(100)
     dying.crash()
     world.run(100)
+    if leader_compiles == "after":
+        del leader.core.code.compilations._compile
+        assert leader.core.code.compilations._compile(bundle_hash(SECOND))
 
-    client = world.client(leader.name)
-    reply = client.call(Kind.SEND, "a", "add", {"amount": 1})
-    assert (reply.failure is not None) == with_leader
+    reply = world.client(leader.name).call(Kind.SEND, "a", "add", {"amount": 1})
+    assert (reply.failure is not None) == (leader_compiles == "before")
     assert code_of(world, "a") == bundle_hash(BUNDLE)
 
 
