@@ -47,13 +47,13 @@ def with_consent(write: Callable[[], Result], consents: Consents, consent: Conse
     return write()
 
 
-def accept_some(consents: Consents, consent: Consent) -> None:
-    """Accept the wanted plans that the command's flags cover, and the others if the user does."""
+def accept_some(consents: Consents, consent: Consent, *, asks: bool = True) -> None:
+    """Accept the wanted plans that the command's flags cover, and the others if the user does. asks: whether to prompt."""
     flagged = _without_missing_flags(consents.wanted, consent)
     if flagged:
         obtain_consent([summary_of(flagged)], replace(consent, digest=""))
         consents.accept(flagged)
-    if consents.wanted:
+    if consents.wanted and (asks or consent.digest):
         try:
             _accept_all(consents, consent)
         except Refused as refusal:

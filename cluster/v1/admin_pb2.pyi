@@ -5503,23 +5503,49 @@ class ExportDocumentsResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ErasedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    ERASED_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """The token for the next page, or empty after the last page."""
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExportedDocument]:
         """The documents. A page can be empty even if it is not the last."""
 
+    @_builtins.property
+    def erased(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+        """With `with_retired`: hashes of erased keys, 8 bytes each, by their origin. Pages may repeat some."""
+
     def __init__(
         self,
         *,
         documents: _abc.Iterable[Global___ExportedDocument] | None = ...,
         next_page_token: _builtins.str = ...,
+        erased: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "next_page_token", b"next_page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "erased", b"erased", "next_page_token", b"next_page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5571,23 +5597,49 @@ class ExportLocalDocumentsResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ErasedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    ERASED_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """The token for the next page, or empty after the last page."""
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExportedDocument]:
         """The documents. An entry without a key reports a problem with a whole replica."""
 
+    @_builtins.property
+    def erased(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+        """See `ExportDocumentsResponse`."""
+
     def __init__(
         self,
         *,
         documents: _abc.Iterable[Global___ExportedDocument] | None = ...,
         next_page_token: _builtins.str = ...,
+        erased: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "next_page_token", b"next_page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "erased", b"erased", "next_page_token", b"next_page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5705,9 +5757,31 @@ class ImportDocumentsRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ErasedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     SPACE_FIELD_NUMBER: _builtins.int
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     SOURCE_SPACE_FIELD_NUMBER: _builtins.int
+    PREVIEWED_FIELD_NUMBER: _builtins.int
+    ERASED_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     source_space: _builtins.str
@@ -5716,16 +5790,28 @@ class ImportDocumentsRequest(_message.Message):
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportedDocument]:
         """At most 512 documents. With none, the call only checks that the caller can import."""
 
+    @_builtins.property
+    def previewed(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportedDocument]:
+        """Documents that are only planned, and compared with existing ones. Their space and code need not exist yet. If there are
+        any, the call changes nothing. A node of release 0.8 ignores them, and returns no results.
+        """
+
+    @_builtins.property
+    def erased(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
+        """The `erased` of an export. These keys then count as erased in this space too."""
+
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         documents: _abc.Iterable[Global___ImportedDocument] | None = ...,
         source_space: _builtins.str = ...,
+        previewed: _abc.Iterable[Global___ImportedDocument] | None = ...,
+        erased: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "source_space", b"source_space", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "erased", b"erased", "previewed", b"previewed", "source_space", b"source_space", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5818,8 +5904,11 @@ class ImportDocumentsResponse(_message.Message):
 
     RESULTS_FIELD_NUMBER: _builtins.int
     PRINCIPAL_FIELD_NUMBER: _builtins.int
+    ERASED_STORED_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
     """The caller, whom constructors see as the sender."""
+    erased_stored: _builtins.bool
+    """Whether the request had `erased`, and all shards have stored it. A node of release 0.8 ignores that field."""
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportResult]:
         """One result for each document, in the order of the request."""
@@ -5829,10 +5918,11 @@ class ImportDocumentsResponse(_message.Message):
         *,
         results: _abc.Iterable[Global___ImportResult] | None = ...,
         principal: _builtins.str = ...,
+        erased_stored: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["principal", b"principal", "results", b"results"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["erased_stored", b"erased_stored", "principal", b"principal", "results", b"results"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -44,11 +44,12 @@ from cluster.foundation.humanize import counted
 from cluster.foundation.suggestions import moot
 from cluster.ids import DocumentId, Position
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.shard.model.purge_summary import Markers
 from cluster.tools.local.connections import NamedCluster, access_to_node
 from cluster.tools.rpc.consent import consenting
 from cluster.tools.transfer.calls import Admin, Consents, Problem, Report
 from cluster.tools.transfer.deployments import restamp
-from cluster.tools.transfer.importing import copy_retired_keys
+from cluster.tools.transfer.importing import copy_retired_keys, import_markers
 from cluster.tools.transfer.restoring import AT_ONCE, Restorer, Result, Snapshot
 
 PAGE: Final = 1_000
@@ -99,10 +100,12 @@ def fork(
     consent = Consent("Copy these documents too?", digest, force=force, recreate=recreate, recreate_erased=recreate_erased)
     consents = Consents()
     restorer_of = partial(Restorer, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents)
-    count, results = run(_fork_space(access, cluster, name, to, restorer_of))
+    count, results, erased = run(_fork_space(access, cluster, name, to, restorer_of))
     accept_some(consents, consent)
     if consents.accepted:
         results |= run(_fork_space(access, cluster, name, to, restorer_of))[1]
+    if erased:
+        cluster.call(lambda client: import_markers(client.admin, to, erased))
     left_out = {key: result.cause for key, result in results.items() if result.outcome == "failed"}
     alarms_left = sum(result.alarms_left for result in results.values())
     failures_left = sum(result.failures_left for result in results.values())
@@ -127,13 +130,16 @@ def fork(
 
 async def _fork_space(
     access: NamedCluster, cluster: Cluster, name: str, to: str, restorer_of: Callable[[Admin], Restorer]
-) -> tuple[int, dict[str, Result]]:
-    """Return the number of documents and of refused retired keys, and the result for each one that the target space lacked."""
+) -> tuple[int, dict[str, Result], Markers]:
+    """Return the number of documents and of refused retired keys, and the result for each one that the target space lacked.
+
+    The markers of the erased keys come third.
+    """
     results: dict[str, Result] = {}
     async with open_client(access, NODE_OPERATOR) as past, cluster.client() as present:
         codes = await _create_target_space(past, present, name, to)
         taken: list[Problem] = []
-        await copy_retired_keys(past.admin, name, present.admin, to, Report(taken.append))
+        erased = await copy_retired_keys(past.admin, name, present.admin, to, Report(taken.append))
         results |= {each.key: Result("failed", cause=each.cause) for each in taken}
         existing = {key async for key, _ in present.list(to, page_size=PAGE)}
         keys = [key async for key, _ in past.list(name, page_size=PAGE)]
@@ -147,7 +153,7 @@ async def _fork_space(
         with progress("copying", len(missing)) as advance:
             for first in range(0, len(missing), AT_ONCE):
                 await asyncio.gather(*map(copy, missing[first : first + AT_ONCE]))
-    return len(keys) + len(taken), results
+    return len(keys) + len(taken), results, erased
 
 
 async def call_with_retries(client: Client, method: str, **fields: Any) -> Any:

@@ -14,7 +14,7 @@ import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, ask_first, run
 from cluster.cli.consent import Consent, Digest
-from cluster.cli.document_plans import Recreate, RecreateErased, accept_some, plan_json
+from cluster.cli.document_plans import Recreate, RecreateErased, accept_some, plan_json, say_planned
 from cluster.cli.output import Overwrite, check_writable, command, err, failure_of, if_json, named_file, progress, say
 from cluster.cli.selection import with_selection
 from cluster.cli.space.commands import SpaceName, checked_space
@@ -27,7 +27,7 @@ from cluster.tools.rpc.calls import NodeRoute
 from cluster.tools.transfer.calls import Problem, Report
 from cluster.tools.transfer.export_file import is_export, verify
 from cluster.tools.transfer.exporting import export_space, from_own_replicas
-from cluster.tools.transfer.importing import import_export
+from cluster.tools.transfer.importing import import_export, import_markers
 from cluster.tools.transfer.row_import import RowOptions, import_rows
 from cluster.tools.transfer.text_input import as_text, rereadable
 
@@ -210,23 +210,26 @@ def import_(
                 await import_export(client.admin, name, text, summary, report, dry_run=dry_run)
 
         total = None if summary is None else summary.end.documents + summary.end.omitted
+        activity = "checking" if dry_run else "importing"
         try:
-            with progress("checking" if dry_run else "importing", total) as advance:
+            with progress(activity, total) as advance:
                 report.on_progress = advance
                 cluster.call(send, who)
-            accept_some(report.consents, consent)
+            accept_some(report.consents, consent, asks=not dry_run)
             if report.consents.accepted:
                 report.on_note = lambda text: None  # the first pass has printed them
-                with progress("importing", total) as advance:
+                with progress(activity, total) as advance:
                     report.on_progress = advance
                     cluster.call(send, who)
+            if summary is not None and summary.erased and not dry_run:
+                cluster.call(lambda client: import_markers(client.admin, name, summary.erased), who)
         except ClusterError as error:
             failed = failure_of(error)
             is_rejected = isinstance(error, RejectedError) and error.applied is Applied.NO
             if not dry_run and (report.transferred or not is_rejected):
                 failed.state = f"stopped after at least {counted(report.transferred, 'document')}; repeat the command to resume"
             raise failed from None
-    for problem in report.held.values():
+    for problem in sorted(report.held.values()):
         report.refuse(*problem)
     counts = {"imported": report.transferred, "existing": report.existing, "refused": report.problems}
     if_json({"space": name, "dry_run": dry_run, **counts, "problems": listed, **plan_json(report.consents, consent)})
@@ -235,5 +238,5 @@ def import_(
     others = ((report.existing, "already present"), (report.problems, "refused"))
     say(done + "".join(f"; {count:,} {label}" for count, label in others if count))
     if dry_run:
-        say("keys were not looked up: a deleted or erased document, or one with overdue alarms, will need consent", "dim")
+        say_planned(report.consents, consent)
     return Exit.NO if report.problems else Exit.DONE

@@ -1,6 +1,6 @@
 """The requests and responses of the admin calls that a node forwards to the leader of a shard.
 
-They are encoded as JSON. Message and field names match admin.proto, except that the `Find` messages exist only between nodes.
+They are encoded as JSON. Message and field names match admin.proto, but `Find` and `Store` messages exist only between nodes.
 Adjacent releases interoperate because unknown fields are ignored and missing ones take their defaults. A field can therefore be
 added with a default, but never renamed or removed. UNSET fields are not sent.
 """
@@ -169,6 +169,23 @@ class FindPurgedResponse(Struct, frozen=True):
     unused: bool = False
 
 
+class StoreMarkersRequest(Struct, frozen=True):
+    """A request to store the markers of erased keys that a fork or import brings into a space.
+
+    end: the end of the shard's hash range in the caller's shard map.
+    """
+
+    shard_id: int = 0
+    space: str = ""
+    end: int = 0
+    origin: str = ""
+    markers: bytes = b""
+
+
+class StoreMarkersResponse(Struct, frozen=True):
+    """The confirmation that the shard has committed the markers."""
+
+
 class FindRepeatedRequest(Struct, frozen=True):
     """A query that asks whether an order to erase a document repeats an erasure that was not confirmed."""
 
@@ -335,6 +352,7 @@ TRANSFER_LEADER: Final = LeaderMethod("TransferLeader", TransferLeaderRequest, T
 FIND_PENDING: Final = LeaderMethod("FindPending", FindPendingRequest, FindPendingResponse)
 FIND_HELD: Final = LeaderMethod("FindHeld", FindHeldRequest, FindHeldResponse)
 FIND_PURGED: Final = LeaderMethod("FindPurged", FindPurgedRequest, FindPurgedResponse)
+STORE_MARKERS: Final = LeaderMethod("StoreMarkers", StoreMarkersRequest, StoreMarkersResponse)
 FIND_FAILURES: Final = LeaderMethod("FindFailures", FindFailuresRequest, FindFailuresResponse)
 FIND_REPEATED: Final = LeaderMethod("FindRepeated", FindRepeatedRequest, FindRepeatedResponse)
 FIND_ARCHIVED: Final = LeaderMethod("FindArchived", FindArchivedRequest, FindArchivedResponse)

@@ -50,6 +50,7 @@ from cluster.node.admin.spaces import (
     failures,
     held_alarms,
     imports,
+    markers,
     rollback,
     searches,
     transfer,
@@ -165,6 +166,7 @@ class AdminService:
         serve(leader_messages.FIND_HELD, partial(searches.find_held_as_leader, context))
         serve(leader_messages.FIND_FAILURES, partial(failures.find_failures_as_leader, context))
         serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
+        serve(leader_messages.STORE_MARKERS, partial(markers.store_markers_as_leader, context))
         serve(leader_messages.FIND_REPEATED, partial(archived_removals.find_repeated_as_leader, context))
         serve(leader_messages.FIND_ARCHIVED, partial(archived_removals.find_archived_as_leader, context))
         serve(leader_messages.FIND_EXPIRY, partial(archived_removals.find_expiry_as_leader, context))

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.foundation.session.table import created_ms
 from cluster.ids import DocumentId, LogIndex, Principal
 from cluster.raft.lineage import Lineage
@@ -24,8 +26,10 @@ from cluster.shard.model.purge_summary import (
     PurgeBounds,
     PurgeRecord,
     marker_of,
+    markers_key,
     merge_floors,
     merge_markers,
+    without_spaces,
 )
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.storage.engine import Batch
@@ -41,6 +45,11 @@ def command(document: DocumentId, *, is_erased: bool = False) -> LogCommand:
     """Build the command that purges a document. The payload is its marker, if it is to leave one."""
     marker = marker_of(document) if is_erased else b""
     return LogCommand(_PURGE, *document, "", marker, PURGER, b"", 0, 0, b"")
+
+
+def markers_command(space: str, origin: str, markers: bytes) -> LogCommand:
+    """Build the command that stores the markers of a fork or import. It has no key, and is alone in its entry."""
+    return LogCommand(_PURGE, space, "", origin, markers, PURGER, b"", 0, 0, b"")
 
 
 def floor_of(record: DocumentCheckpoint, lineage: Lineage, *, deleted: bool) -> PurgeBounds:
@@ -61,6 +70,11 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
     floors = floors_of(entry)
     if index <= note.through:
         return []
+    markers = merge_markers(note.erased, _markers_in(entry))
+    if not entry.commands[0].key:
+        cache.note_purged(replace(note, erased=without_spaces(markers, lambda space: cache.floor(space).deleted)), batch)
+        return []
+
     assert not cache.parked, "a parked document may lack a checkpoint, so replay would skip its creation"
     documents = [DocumentId(each.space, each.key) for each in entry.commands]
     cached = {document for document in documents if cache.peek(*document) is not None}  # the batch may hold rows of these
@@ -72,8 +86,7 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
             delete = history.delete if blank.id in cached else history.delete_written
             delete(batch, blank.id)
     unswept = tuple(sorted({*note.unswept, *deleted}))
-    markers = merge_markers(note.erased, _markers_in(entry))
-    erased = {space: each for space, each in markers.items() if space not in deleted}
+    erased = without_spaces(markers, lambda space: space in deleted)
     cache.note_purged(PurgeRecord(merge_floors(note.floors, floors), index, unswept, erased), batch)
     return blanks
 
@@ -82,7 +95,8 @@ def _markers_in(entry: Entry) -> Markers:
     markers: Markers = {}
     for each in entry.commands:
         if each.payload:
-            markers[each.space] = markers.get(each.space, b"") + each.payload
+            key = markers_key(each.space, each.channel or each.space)
+            markers[key] = markers.get(key, b"") + each.payload
     return markers
 
 

@@ -4,13 +4,16 @@ Any key without a checkpoint may have been purged, so every new document of a sp
 document also leaves a marker, a hash of its name, by which the leader recognizes an attempt to create it again. A restore knows
 the documents that it omits only by their hashes in the archive, so it makes their markers from those.
 
+A marker's origin says how it was computed: from a key in `SPACE`, or for `SPACE@CLUSTER`, as in that cluster's archive. The
+fork or import of a space keeps the origins, because nobody knows the keys.
+
 Invariant: a command's outcome depends only on the floor in its own entry, never on the replica's stored floors. Those can be
 ahead of the log after a snapshot or a restart.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from hashlib import blake2b
 from typing import Final
 
@@ -27,6 +30,8 @@ Markers = dict[str, bytes]
 """The concatenated markers of each space, oldest first. The key of those that come from an archive names its cluster."""
 _ARCHIVE: Final = "@"
 """The prefix of such a key. No space begins with it."""
+_COPIED: Final = "<"
+"""Separates the space from the origin, in the key of the markers that came with a fork or import."""
 
 
 class PurgeBounds(Struct, frozen=True, array_like=True):
@@ -81,6 +86,27 @@ def archived_markers(hashes: Mapping[str, Set[bytes]]) -> Markers:
     }
 
 
+def is_archived(origin: str) -> bool:
+    """Return whether the markers of an origin come from an archive. They then include those of all its spaces."""
+    return _ARCHIVE in origin
+
+
+def markers_key(space: str, origin: str) -> str:
+    """Return the key in `Markers` for those of a space that have this origin."""
+    return space if origin == space else f"{space}{_COPIED}{origin}"
+
+
+def without_spaces(markers: Markers, is_deleted: Callable[[str], bool]) -> Markers:
+    """Return the markers that do not belong to a deleted space."""
+    return {key: each for key, each in markers.items() if not is_deleted(key.partition(_COPIED)[0])}
+
+
+def _marker_from(origin: str, key: str) -> bytes:
+    space, archived, cluster = origin.partition(_ARCHIVE)
+    document = DocumentId(space, key)
+    return hash_of(cluster, document)[:MARKER_BYTES] if archived else marker_of(document)
+
+
 def merge_markers(markers: Markers, later: Markers) -> Markers:
     """Return the newest markers of both arguments."""
     merged = dict(markers)
@@ -107,16 +133,20 @@ class PurgeRecord(Struct, frozen=True, array_like=True):
 
     def was_erased(self, document: DocumentId) -> bool:
         """Return whether a document has a marker. A match across two markers is as unlikely as a collision."""
-        if document.space in self.erased and marker_of(document) in self.erased[document.space]:
-            return True
-        return any(hash_of(key.removeprefix(_ARCHIVE), document)[:MARKER_BYTES] in self.erased[key] for key in self._archives())
+        return any(_marker_from(origin, document.key) in markers for origin, markers in self.markers_of(document.space))
 
     def may_have_forgotten(self, space: str) -> bool:
         """Return whether newer markers may have displaced some of a space."""
-        return any(len(self.erased.get(key, b"")) >= MARKERS_MAX * MARKER_BYTES for key in (space, *self._archives()))
+        return any(len(markers) >= MARKERS_MAX * MARKER_BYTES for _, markers in self.markers_of(space))
 
-    def _archives(self) -> list[str]:
-        return [key for key in self.erased if key.startswith(_ARCHIVE)]
+    def markers_of(self, space: str) -> Iterator[tuple[str, bytes]]:
+        """Yield the markers that apply to a space, with their origins."""
+        for key, markers in self.erased.items():
+            owner, _, origin = key.partition(_COPIED)
+            if owner == space:
+                yield origin or space, markers
+            elif key.startswith(_ARCHIVE):
+                yield space + key, markers
 
 
 NOTHING_PURGED: Final = PurgeRecord()

@@ -37,6 +37,7 @@ from cluster.shard.model.purge_summary import (
     PurgeRecord,
     merge_floors,
     merge_markers,
+    without_spaces,
 )
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.changed_documents import ChangedDocuments
@@ -497,7 +498,7 @@ class StoredShard:
         """Adopt the floors and markers of an installed snapshot, through which this replica may have skipped purges."""
         floors = merge_floors(self._cache.purged.floors, floors)
         markers = merge_markers(self._cache.purged.erased, erased)
-        kept = {space: each for space, each in markers.items() if not floors.get(space, NO_FLOOR).deleted}
+        kept = without_spaces(markers, lambda space: floors.get(space, NO_FLOOR).deleted)
         self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors)), erased=kept), batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:

@@ -4,6 +4,7 @@ Documents are not loaded, so an export neither runs their code nor evicts the wo
 
 Invariant: a page lists every existing document in its key range, either with a state, with a pack or with a problem. It
 also lists the retired keys (`cluster.shard.system.deciders`) and the tombstones that count failures, unless they were erased.
+Of an erased key, the pages have only the marker (`cluster.shard.model.purge_summary`).
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckp
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
+from cluster.shard.model.purge_summary import Markers, marker_of
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import is_erasure
 from cluster.shard.reads.listings import page_start, rows_after
@@ -54,10 +56,14 @@ class ExportedDocument(Struct, omit_defaults=True):
 
 
 class ExportPage(Struct):
-    """A leader's reply to EXPORT. It has the shape of a listing's page, so the same page tokens traverse the shards."""
+    """A leader's reply to EXPORT. It has the shape of a listing's page, so the same page tokens traverse the shards.
+
+    erased: the markers of erased keys, by origin.
+    """
 
     documents: list[ExportedDocument]
     next_page_token: str = ""
+    erased: Markers = {}
 
 
 class Status(enum.Enum):
@@ -137,16 +143,29 @@ def page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes]], *, 
     """
     documents: list[ExportedDocument] = []
     packs: set[str] = set()
+    erased: Markers = {}
     size = 0
     for count, (key, body) in enumerate(rows, 1):
-        if (document := export_document(cache, space, key, body, retires=retires)) is not None:
+        document = export_document(cache, space, key, body, retires=retires)
+        if document is None:
+            if _has_erased_tombstone(cache, space, key, body):
+                erased[space] = erased.get(space, b"") + marker_of(DocumentId(space, key))
+        else:
             documents.append(document)
             size += len(document.state) + document.failed.size_bytes
             if document.pack:
                 packs.add(document.pack)
         if size >= PAGE_BYTES or len(packs) >= PAGE_PACKS or (count == len(rows) and not last):
-            return ExportPage(documents, base64.urlsafe_b64encode(key.encode()).decode())
-    return ExportPage(documents)
+            return ExportPage(documents, base64.urlsafe_b64encode(key.encode()).decode(), erased)
+
+    for origin, markers in cache.purged.markers_of(space):  # on the last page, because tombstones are purged meanwhile
+        erased[origin] = markers + erased.get(origin, b"")
+    return ExportPage(documents, erased=erased)
+
+
+def _has_erased_tombstone(cache: DocumentCache, space: str, key: str, body: bytes) -> bool:
+    current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
+    return current is not None and bool(current.erased_ms and current.epoch)
 
 
 def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, retires: bool) -> ExportedDocument | None:

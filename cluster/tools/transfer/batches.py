@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from functools import partial
 from typing import Any, Final
 
-from cluster.errors import Applied, BalanceExhausted, ConsentRequired, Unavailable
+from cluster.errors import Applied, BalanceExhausted, ConsentRequired, Unavailable, UnknownSpace
 from cluster.foundation.consent import read_plan
 from cluster.shard.apply.imports import TOMBSTONES
 from cluster.tools.transfer.calls import Admin, Backoff, Problem, Report, insist, refusal_of
+from cluster.v1 import admin_pb2
 
 BATCH_DOCUMENTS_FIRST: Final = 4
 BATCH_DOCUMENTS_MAX: Final = 256
@@ -25,7 +27,7 @@ Imported = dict[str, Any]
 
 
 class ImportBatcher:
-    """The buffer of an import. Leaving its context waits for all results. A dry run sends nothing.
+    """The buffer of an import. Leaving its context waits for all results. A dry run only asks for the results.
 
     source_space: the space from which the documents were exported, if any.
     """
@@ -38,7 +40,8 @@ class ImportBatcher:
         self._dry_run = dry_run
         self._waiting: list[tuple[int, Imported]] = []
         self._bytes = 0
-        self._documents_max = BATCH_DOCUMENTS_MAX if dry_run else BATCH_DOCUMENTS_FIRST
+        self._documents_max = BATCH_DOCUMENTS_FIRST
+        self._has_warned = False
         self._sending: deque[asyncio.Task[None]] = deque()
 
     async def __aenter__(self) -> ImportBatcher:
@@ -70,8 +73,7 @@ class ImportBatcher:
 
     async def add_tombstone(self, line: int, key: str, state: bytes, failures: bytes = b"") -> None:
         """Buffer a deleted document. It is reported only if it is refused."""
-        if not self._dry_run:
-            await self.add(line, {"key": key, "state": state, "failures": failures})
+        await self.add(line, {"key": key, "state": state, "failures": failures})
 
     async def _dispatch(self) -> None:
         """Start sending the buffered documents, once there is room for another batch."""
@@ -83,15 +85,12 @@ class ImportBatcher:
         await asyncio.sleep(0)  # reading the input never yields
 
     async def _import(self, waiting: list[tuple[int, Imported]]) -> None:
-        if self._dry_run:
-            self._report.transferred += len(waiting)
-        else:
-            clock = asyncio.get_running_loop().time
-            began_s = clock()
-            results = await self.send([each for _, each in waiting])
-            self._resize(len(waiting), clock() - began_s)
-            for (line, document), result in zip(waiting, results, strict=True):
-                self.record(line, document, result)
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        results = await self.send([each for _, each in waiting])
+        self._resize(len(waiting), clock() - began_s)
+        for (line, document), result in zip(waiting, results, strict=True):
+            self.record(line, document, result)
         self._report.show_progress()
 
     def _resize(self, documents: int, seconds: float) -> None:
@@ -105,16 +104,27 @@ class ImportBatcher:
         pending = list(range(len(documents)))
         backoff = Backoff()
         while pending:
-            batch = [self._with_consent(documents[at]) for at in pending]
-            answer = await insist(
-                self._admin, "ImportDocuments", space=self._space, documents=batch, source_space=self._source_space
-            )
-            results.update(zip(pending, answer.results, strict=True))
-            if not all(each.retryable for each in answer.results):
+            answered = await self._send_once([self._with_consent(documents[at]) for at in pending])
+            results.update(zip(pending, answered, strict=True))
+            if not all(each.retryable for each in answered):
                 backoff = Backoff()  # only a batch that makes no progress gives up
             if pending := [at for at in pending if results[at].retryable]:
                 await backoff.wait(Unavailable(results[pending[0]].message, applied=Applied.UNKNOWN))
         return list(results.values())
+
+    async def _send_once(self, batch: list[Imported]) -> list[Any]:
+        call = partial(insist, self._admin, "ImportDocuments", space=self._space, source_space=self._source_space)
+        if not self._dry_run:
+            return list((await call(documents=batch)).results)
+
+        try:
+            results = list((await call(previewed=batch)).results)
+        except UnknownSpace:  # only from a node of release 0.8, which otherwise returns no results
+            results = []
+        if not results and not self._has_warned:
+            self._has_warned = True
+            self._report.on_note("a node of release 0.8 cannot look up the keys, so the import may refuse more documents")
+        return results or [admin_pb2.ImportResult()] * len(batch)
 
     def _with_consent(self, document: Imported) -> Imported:
         return document | {"consent": self._report.consents.accepted.get(f"{self._space}/{document['key']}", "")}

@@ -1,6 +1,6 @@
 """The export format: JSON Lines with one record per line. docs/transfer.md specifies it.
 
-    header (chunk* document | omitted | retired | deleted)* code+ space end
+    header (chunk* document | omitted | retired | deleted)* erased* code+ space end
 
 The code follows the documents, because only then is it known which versions are in use.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated, Final, TextIO
 
 import msgspec
@@ -19,10 +19,11 @@ from msgspec import Meta, Raw, Struct
 from cluster.documents.deploy.bundle import code_hash
 from cluster.foundation.command_errors import WrongUsage
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
+from cluster.shard.model.purge_summary import MARKER_BYTES, Markers
 from cluster.tools.transfer.text_input import bad_input, lines_of
 
 FORMAT: Final = 2
-"""The version of new exports. Version 1 lacks only deleted documents, failed commands and `cancels_pending`."""
+"""The version of new exports. Version 1 lacks only deleted and erased keys, failed commands and `cancels_pending`."""
 SPOOL_BYTES: Final = 4 * 1024 * 1024
 """The files of one document are buffered in memory up to this size, and in a temporary file beyond it."""
 
@@ -83,6 +84,13 @@ class Deleted(Record, frozen=True, tag="deleted"):
     failures: FailedCommands
 
 
+class Erased(Record, frozen=True, tag="erased"):
+    """The markers of erased keys that have one origin. See `cluster.shard.model.purge_summary`."""
+
+    origin: Annotated[str, Meta(min_length=1)]
+    markers: bytes
+
+
 class Code(Record, frozen=True, tag="code"):
     """One version of the space's code."""
 
@@ -120,9 +128,12 @@ class End(Record, frozen=True, tag="end"):
     chunks: int
     retired: int = 0
     deleted: int = 0
+    erased: int = 0
 
 
-_decode: Final = msgspec.json.Decoder(Header | Chunk | Document | Omitted | Retired | Deleted | Code | Space | End).decode
+_decode: Final = msgspec.json.Decoder(
+    Header | Chunk | Document | Omitted | Retired | Deleted | Erased | Code | Space | End
+).decode
 
 
 def line_of(record: Record) -> bytes:
@@ -156,12 +167,14 @@ class Summary:
 
     name: the name of its space.
     used: the hashes of the code that its documents run.
+    erased: the markers of its erased keys, by origin.
     """
 
     name: str
     space: Space
     used: set[str]
     end: End
+    erased: Markers = field(default_factory=dict)
 
 
 def verify(text: TextIO) -> Summary:
@@ -176,6 +189,7 @@ def verify(text: TextIO) -> Summary:
     space = None
     used = set[str]()
     codes = set[str]()
+    erased: Markers = {}
     documents = omitted = retired = deleted = chunks = offset = 0
     digest = hashlib.sha256()
 
@@ -201,6 +215,10 @@ def verify(text: TextIO) -> Summary:
                 retired += 1
             case Deleted():
                 deleted += 1
+            case Erased():
+                if len(record.markers) % MARKER_BYTES:
+                    raise _damage_error(line, "the hash of an erased key is incomplete")
+                erased[record.origin] = record.markers
             case Code():
                 if code_hash(record.bundle).hex() != record.hash:
                     raise _damage_error(line, "the code does not match its hash")
@@ -208,14 +226,15 @@ def verify(text: TextIO) -> Summary:
             case Space():
                 space = record
             case End():
-                if record != End(documents, omitted, chunks, retired, deleted):
+                if record != End(documents, omitted, chunks, retired, deleted, len(erased)):
                     found = f"{documents} documents, {omitted} omitted, {deleted} deleted, {retired} retired keys"
+                    found += f", {len(erased)} lists of erased keys"
                     raise _damage_error(line, f"the file has {found} and {chunks} chunks, which does not match its end record")
                 if space is None or not used <= {each.code for each in space.deployments} <= codes:
                     raise _damage_error(line, "code is missing")
                 if (following := next(records, None)) is not None:
                     raise _damage_error(following[0], "it continues after its end record")
-                return Summary(header.space, space, used, record)
+                return Summary(header.space, space, used, record, erased)
             case _:
                 raise _damage_error(line, "it has a second header")
     raise _damage_error(line, "it is truncated: the end record is missing")

@@ -18,6 +18,7 @@ from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
 from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.failed_commands import decode_failures
+from cluster.shard.model.purge_summary import Markers, merge_markers
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.calls import Admin, Report, insist
@@ -29,6 +30,7 @@ from cluster.tools.transfer.export_file import (
     Deleted,
     Document,
     End,
+    Erased,
     Header,
     Omitted,
     Retired,
@@ -43,13 +45,16 @@ async def export_space(admin: Admin, space: str, out: IO[bytes], report: Report,
     """Write a complete export. By default, the nodes choose the page size. Raises ClusterError or OSError."""
     out.write(line_of(Header(FORMAT, space)))
     writer = _DocumentWriter(admin, space, out, report)
-    async for page in pages_of(admin, space, page_size):
+    erased: Markers = {}
+    async for page in pages_of(admin, space, page_size, erased):
         for document in page:
             await writer.write(document)
         report.show_progress()
+    for origin, markers in sorted(erased.items()):
+        out.write(line_of(Erased(origin, markers)))
     async for record in code_records(admin, space, writer.used):
         out.write(line_of(record))
-    out.write(line_of(End(report.transferred, report.problems, writer.chunks, writer.retired, writer.deleted)))
+    out.write(line_of(End(report.transferred, report.problems, writer.chunks, writer.retired, writer.deleted, len(erased))))
 
 
 def from_own_replicas(node: Admin) -> Admin:
@@ -65,13 +70,20 @@ def from_own_replicas(node: Admin) -> Admin:
     return admin
 
 
-async def pages_of(admin: Admin, space: str, page_size: int = 0, **options: bool) -> AsyncIterator[Any]:
-    """Yield the `ExportedDocument` entries of each page of a space, with its retired keys. `options` go into the request."""
+async def pages_of(
+    admin: Admin, space: str, page_size: int = 0, erased: Markers | None = None, **options: bool
+) -> AsyncIterator[Any]:
+    """Yield the `ExportedDocument` entries of each page of a space, with its retired keys. `options` go into the request.
+
+    erased: collects the markers of the erased keys.
+    """
     token = ""
     while True:
         page = await insist(
             admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True, **options
         )
+        if erased is not None:
+            erased |= merge_markers(erased, dict(page.erased))
         yield page.documents
         if not (token := page.next_page_token):
             return

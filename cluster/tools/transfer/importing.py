@@ -11,10 +11,11 @@ from typing import IO, Final, TextIO
 import msgspec
 
 from cluster.documents.state.values.blob import UPLOAD_DIGITS
-from cluster.errors import RejectedError, UploadLost
+from cluster.errors import InvalidRequest, RejectedError, UploadLost
 from cluster.ids import check_key
 from cluster.shard.apply.imports import DELETED, RETIRED, check_size
 from cluster.shard.model.failed_commands import encode_failures
+from cluster.shard.model.purge_summary import Markers
 from cluster.tools.transfer import state_json
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
@@ -94,13 +95,28 @@ async def import_export(
                     chunks.truncate()
 
 
-async def copy_retired_keys(source: Admin, space: str, target: Admin, to: str, report: Report) -> None:
-    """Retire the retired keys of one cluster's space in a space of another. Raises ClusterError."""
+async def copy_retired_keys(source: Admin, space: str, target: Admin, to: str, report: Report) -> Markers:
+    """Retire the retired keys of one cluster's space in a space of another. Raises ClusterError.
+
+    Returns the markers of its erased keys, for `import_markers`.
+    """
+    erased: Markers = {}
     async with ImportBatcher(target, to, report, dry_run=False) as batches:
-        async for page in pages_of(source, space):
+        async for page in pages_of(source, space, erased=erased):
             for document in page:
                 if document.state == RETIRED:
                     await batches.add_tombstone(0, document.key, RETIRED)
+    return erased
+
+
+async def import_markers(admin: Admin, space: str, erased: Markers) -> None:
+    """Make keys count as erased in a space. Raises ClusterError.
+
+    This must follow the documents: one that has reused an erased key would otherwise need consent.
+    """
+    for origin, markers in erased.items():
+        if not (await insist(admin, "ImportDocuments", space=space, erased={origin: markers})).erased_stored:
+            raise InvalidRequest("a node of release 0.8 cannot import erased keys; upgrade the cluster")
 
 
 def _convert_record(record: Document) -> Imported:

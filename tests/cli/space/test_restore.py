@@ -24,6 +24,16 @@ def test_a_restore_covers_the_named_keys_or_else_the_listed_ones(monkeypatch, tm
 def test_a_fork_warns_of_the_alarms_that_its_documents_lack(monkeypatch, tmp_path):
     cluster = StubCluster(monkeypatch, tmp_path)
     monkeypatch.setattr(fork, "access_to_node", lambda _: cluster.access)
-    monkeypatch.setattr(fork, "_fork_space", returning((1, {"ann": Result("created", alarms_left=1)})))
+    monkeypatch.setattr(fork, "_fork_space", returning((1, {"ann": Result("created", alarms_left=1)}, {})))
     done = cluster.moot("space fork timer copy --from restored")
     assert rows_in(done.out) == ["copy has 1 document of timer as they were", LEFT_BEHIND]
+
+
+@pytest.mark.parametrize("is_stored", [True, False], ids=["this release", "release 0.8"])
+def test_a_fork_fails_unless_the_cluster_stores_its_erased_keys(monkeypatch, tmp_path, is_stored):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.answers["ImportDocuments"] = {"erased_stored": is_stored}
+    monkeypatch.setattr(fork, "access_to_node", lambda _: cluster.access)
+    monkeypatch.setattr(fork, "_fork_space", returning((0, {}, {"timer": bytes(8)})))
+    assert (cluster.moot("space fork timer copy --from restored").code == 0) == is_stored
+    assert [(each.space, each.erased) for each in cluster.asked("ImportDocuments")] == [("copy", {"timer": bytes(8)})]

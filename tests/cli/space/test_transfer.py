@@ -55,4 +55,3 @@ def test_an_import_counts_the_documents_that_were_already_present(cluster, monke
     monkeypatch.setattr(transfer, "import_rows", import_rows)
     (cluster.folder / "rows.csv").write_text("key\na\nb\nc\n")
     assert cluster.moot("space import chat rows.csv --key key").out == "imported 2 documents into chat; 1 already present\n"
-    assert "will need consent" in cluster.moot("space import chat rows.csv --key key --dry-run").out

@@ -23,14 +23,14 @@ async def import_file(
     sent = {} if states is None else states
     problems: list[Problem] = []
 
-    async def admin(method: str, documents: Any = (), **fields: Any) -> Any:
+    async def admin(method: str, documents: Any = (), previewed: Any = (), **fields: Any) -> Any:
         for each in documents:
             is_state = "state" in each
             sent[each["key"]] = msgspec.msgpack.decode(each["state"]) if is_state else msgspec.json.decode(each["arguments"])
         answers: dict[str, Any] = {
             "GetSpace": {"timeline": [{"code_hash": code_hash(bundle), "plan": {"percent": 100}}] if rows else []},
             "GetBundle": {"bundle": bundle},
-            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents)},
+            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents or previewed)},
         }
         return getattr(admin_pb2, f"{method}Response")(**answers.get(method, {}))
 

@@ -1,17 +1,21 @@
-"""Tests that retired keys survive an export and a fork, and that erased keys do not."""
+"""Tests that retired keys survive an export and a fork, and that only the markers of erased keys do."""
 
 import io
 import json
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from chaos.sim.admin_calls import call_admin
+from cluster.foundation.access import Access, NodeAccess
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
+from cluster.node.admin.spaces.markers import visible_markers
 from cluster.replay.verify import replay
+from cluster.shard.model.purge_summary import PurgeRecord, archived_markers, hash_of, marker_of, markers_key, without_spaces
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer.calls import Report
 from cluster.tools.transfer.export_file import verify
@@ -21,6 +25,8 @@ from tests.node.core.roles.help_desk import code_of, reason_of
 from tests.node.core.roles.teams import ROLE, TEAM
 
 RETIRED = "KEY_RETIRED"
+SECURE = Access(nodes=(NodeAccess("n1", key=b"k"),))
+ERASED = marker_of(DocumentId("teams", "erased")) + marker_of(DocumentId("teams", "erased-later"))
 
 
 class Cluster:
@@ -71,7 +77,8 @@ def retired_in(export):
 async def test_an_export_has_the_retired_keys_but_no_erased_ones(through):
     export = await with_endings("Team", "Note").export(through)
     assert retired_in(export) == ["deleted", "ended"]
-    assert '"erased' not in export
+    assert '"key":"erased' not in export
+    assert verify(io.StringIO(export)).erased == {"teams": ERASED}
     with pytest.raises(WrongUsage, match="1 retired keys"):
         verify(io.StringIO(export.replace('{"type":"retired","key":"ended"}', "")))
 
@@ -120,7 +127,8 @@ async def test_the_history_of_an_imported_key_replays_also_after_it_is_used_agai
 async def test_a_fork_retires_the_keys_and_names_one_that_is_taken():
     target = Cluster("Team", "Note")
     assert target.call(Kind.CREATE, "ended") == ""
-    await copy_retired_keys(with_endings("Team", "Note").admin, "teams", target.admin, "teams", target.report)
+    erased = await copy_retired_keys(with_endings("Team", "Note").admin, "teams", target.admin, "teams", target.report)
+    assert erased == {"teams": ERASED}
     assert [(each.key, "has taken it" in each.cause) for each in target.problems] == [("ended", True)]
     assert [target.call(Kind.CREATE, "deleted"), target.call(Kind.READ, "ended")] == [RETIRED, ""]
 
@@ -130,8 +138,36 @@ async def test_no_key_is_retired_by_a_dry_run_or_while_the_previous_release_may_
     target = Cluster("Team")
     await target.take(export, dry_run=True)
     assert (target.problems, target.report.transferred) == ([], 1)
+    assert not (await target.admin("ExportDocuments", space="teams", with_retired=True)).documents
 
     metadata = target.node.core.metadata
     metadata.current = replace(metadata.current, protocol=8)
     await target.take(export)
     assert [(each.key, "finish-upgrade" in each.cause) for each in target.problems] == [("deleted", True), ("ended", True)]
+
+
+def test_the_markers_of_a_restore_follow_a_copy_but_only_for_operators():
+    restored = PurgeRecord(erased=archived_markers({"old": {hash_of("old", DocumentId("teams", "a"))}}))
+    exported = dict(restored.markers_of("teams"))
+    copy = PurgeRecord(erased={markers_key("copy", origin): each for origin, each in exported.items()})
+    assert [copy.was_erased(DocumentId.parse(each)) for each in ("copy/a", "copy/b", "teams/a")] == [True, False, False]
+    assert without_spaces(copy.erased, lambda space: space == "copy") == {}
+
+    context = SimpleNamespace(core=SimpleNamespace(metadata=SimpleNamespace(current=SimpleNamespace(access=SECURE))))
+    assert visible_markers(context, exported, "n1@node") == exported
+    assert visible_markers(context, exported | {"teams": ERASED}, "eve@acme") == {"teams": ERASED}
+
+
+async def test_a_node_of_the_previous_release_gets_no_document_from_a_dry_run():
+    target = Cluster("Team")
+    admin = target.admin
+    notes = []
+
+    async def ignoring_unknown_fields(method, previewed=(), **fields):
+        return await admin(method, **fields)
+
+    target.admin = ignoring_unknown_fields
+    target.report.on_note = notes.append
+    await target.take(await with_endings("Team", "Note").export(), dry_run=True)
+    assert ["release 0.8 cannot look up" in each for each in notes] == [True]
+    assert not (await admin("ExportDocuments", space="teams", with_retired=True)).documents

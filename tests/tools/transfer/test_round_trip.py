@@ -11,9 +11,11 @@ import pytest
 
 from chaos.live.processes import LiveCluster, until
 from cluster.documents.deploy.bundle import from_source
-from cluster.errors import UnknownBlob
+from cluster.errors import KeyRetired, UnknownBlob
 from cluster.tools.rpc.consent import consenting
 from tests.cli.terminal import Finished, called
+from tests.node.core.roles.help_desk import code_of
+from tests.node.core.roles.teams import ROLE, TEAM
 
 SOURCE = """
 from datetime import timedelta
@@ -110,6 +112,8 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
         state |= {"-outbox": {"#1.9": message}}
         (tmp_path / "late.jsonl").write_text("\n".join(map(json.dumps, records)))
         assert await imported("copy", "late.jsonl") == (0, 2, [line]), "a different document is not replaced"
+        assert await imported("copy", "late.jsonl", "--dry-run") == (0, 2, [line])
+        assert await imported("late", "late.jsonl", "--dry-run") == (2, 0, [line])
         assert await imported("late", "late.jsonl") == (2, 0, [line]), "an overdue alarm needs consent"
         assert await imported("late", "late.jsonl", "--with-alarms") == (1, 2, [])
 
@@ -121,3 +125,37 @@ async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_
         assert await imported("late", "late.jsonl") == (0, 3, []), "a document that changed after its import is recognized"
         await live.deploy_bundle("other", from_source(SOURCE + "# other\n").encode())
         assert (await moot("space", "import", "other", "box.jsonl")).json["error"]["reason"] == "OTHER_CODE"
+
+
+@pytest.mark.slow
+async def test_erased_keys_stay_retired_in_copies_of_copies_and_a_dry_run_shows_the_same_plan(tmp_path: Path) -> None:
+    async with LiveCluster(tmp_path / "moot", 1) as live, live.client() as client:
+
+        async def moot(words: str) -> Finished:
+            return await asyncio.to_thread(called, *words.split(), "--json", "--address", live.addresses[0], cwd=tmp_path)
+
+        await live.deploy_bundle("box", code_of("Team", TEAM + ROLE))
+        erased = [f"secret-{number}" for number in range(4)]
+        for key in ("kept", *erased):
+            await client.create("box", key)
+        await moot("space export box before.jsonl")
+        for key in erased:
+            await consenting(client.admin, "EraseDocument", document={"space": "box", "key": key}, reason="on request")
+
+        for source, target in (("box", "copy"), ("copy", "teams")):
+            await moot(f"space export {source} {source}.jsonl")
+            assert "secret" not in (tmp_path / f"{source}.jsonl").read_text()
+            assert (await moot(f"space import {target} {source}.jsonl")).code == 0
+        await live.deploy_bundle("notes", code_of("Note", TEAM + ROLE))
+        for key in erased:
+            with pytest.raises(KeyRetired):
+                await client.create("teams", key)
+        await client.create("teams", "unused")
+
+        for space in ("box", "new"):
+            dry = await moot(f"space import {space} before.jsonl --dry-run")
+            consented = await moot(f"space import {space} before.jsonl --dry-run --consent {dry.json['plan']['digest']}")
+            assert (consented.code, consented.json["refused"]) == (0, 0)
+            real = await moot(f"space import {space} before.jsonl")
+            assert (dry.code, dry.json["refused"]) == (1, len(erased))
+            assert (dry.code, dry.json) == (real.code, real.json | {"dry_run": True})

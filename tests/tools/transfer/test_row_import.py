@@ -47,11 +47,11 @@ async def imported(deployments, **options):
     bundles = {code_hash(bundle): bundle for bundle, _ in deployments}
     timeline = [{"code_hash": code_hash(bundle), "plan": {"percent": percent}} for bundle, percent in deployments]
 
-    async def admin(method, code_hash=b"", documents=(), **fields):
+    async def admin(method, code_hash=b"", documents=(), previewed=(), **fields):
         answers = {
             "GetSpace": {"timeline": timeline},
             "GetBundle": {"bundle": bundles.get(code_hash)},
-            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents)},
+            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents or previewed)},
         }
         return getattr(admin_pb2, f"{method}Response")(**answers[method])
 

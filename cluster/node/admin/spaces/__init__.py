@@ -18,5 +18,6 @@ examples.py           decides whether a deployment replaces an example
 hosts.py              changes the host names of spaces
 transfer.py           exports the documents and files of a space
 imports.py            plans and executes their import
+markers.py            carries the markers of erased keys into a fork or import
 local_pages.py        reads the pages of an export from this node's own replicas
 """

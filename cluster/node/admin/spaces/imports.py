@@ -32,6 +32,7 @@ from cluster.ids import DocumentId, Position, check_key
 from cluster.node.admin.context import AdminContext, Row, named_document
 from cluster.node.admin.plans import plan_of, plan_row
 from cluster.node.admin.spaces.commits import programs_of
+from cluster.node.admin.spaces.markers import store_markers
 from cluster.node.admin.spaces.removals import (
     creation_effects,
     may_consult,
@@ -44,7 +45,7 @@ from cluster.node.admin.spaces.transfer import fetch_code_hashes
 from cluster.node.system_document import COMMAND_TIMEOUT_MS, send_until_answered
 from cluster.shard.apply.drafts import NO_PARAMETERS
 from cluster.shard.apply.imports import TOMBSTONES, ImportOrder
-from cluster.shard.model.entries import importer_of
+from cluster.shard.model.entries import RULES, importer_of
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.reads.export_pages import KeyStatus, Status, digest_of
@@ -63,12 +64,14 @@ def _check_importable(space: str) -> None:
 async def import_documents(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ImportDocuments. It makes one attempt for each document, and leaves retries to the client."""
     space = request["space"]
-    documents = request["documents"]
+    is_preview = bool(request.get("previewed"))  # a gateway of release 0.8 omits this field and `erased`
+    documents = request["previewed" if is_preview else "documents"]
     if len(documents) > DOCUMENTS_MAX:
         raise InvalidRequest(f"at most {DOCUMENTS_MAX} documents can be imported in one call")
-    wanted = {each["code_hash"] for each in documents if each["state"] not in (b"", *TOMBSTONES)}
-    if unknown := wanted - await fetch_code_hashes(context, space, wanted):
-        raise InvalidRequest(f"the code {min(unknown).hex()[:64]} was never deployed to the space {space}")
+    if not is_preview:
+        wanted = {each["code_hash"] for each in documents if each["state"] not in (b"", *TOMBSTONES)}
+        if unknown := wanted - await fetch_code_hashes(context, space, wanted):
+            raise InvalidRequest(f"the code {min(unknown).hex()[:64]} was never deployed to the space {space}")
     _check_importable(space)
     operations = [_operation(number, space, each, principal) for number, each in enumerate(documents, 1)]
     keys = [each.key for each in operations]
@@ -84,11 +87,20 @@ async def import_documents(context: AdminContext, request: Row, principal: str) 
             results[operation.id] = _failed(failure)
         elif result := await _prepare(context, operation, document, status_in(own.payload), status_in(origin.payload)):
             results[operation.id] = result
+        elif is_preview and not (operation.dry_run and _knows_dry_runs(context)):
+            results[operation.id] = {"existed": bool(operation.dry_run)}
 
     remaining = [each for each in operations if each.id not in results]
     for operation, reply in zip(remaining, await _ask_all(context, remaining), strict=True):
         results[operation.id] = _result(operation, reply, status_in(statuses[operation.id - 1].payload))
-    return {"results": [results[each.id] for each in operations], "principal": principal}
+    erased = {} if is_preview else request.get("erased", {})
+    await store_markers(context, space, erased)
+    return {"results": [results[each.id] for each in operations], "principal": principal, "erased_stored": bool(erased)}
+
+
+def _knows_dry_runs(context: AdminContext) -> bool:
+    """Whether every possible leader does. One of release 0.8 would import the document."""
+    return RULES[context.core.metadata.log_version].holds_imports
 
 
 async def _ask_all(context: AdminContext, operations: list[Operation]) -> list[Reply]:
@@ -98,6 +110,8 @@ async def _ask_all(context: AdminContext, operations: list[Operation]) -> list[R
 
 
 async def _ask_statuses(context: AdminContext, space: str, keys: Sequence[str], principal: str) -> list[Reply]:
+    if context.core.metadata.find_space(space) is None:  # the import that is previewed would create it
+        return [Reply(at) for at, _ in enumerate(keys, 1)]
     return await _ask_all(context, [status_request(at, DocumentId(space, key), principal) for at, key in enumerate(keys, 1)])
 
 
@@ -105,12 +119,12 @@ async def _prepare(
     context: AdminContext, operation: Operation, document: Row, status: KeyStatus, origin: KeyStatus
 ) -> Row | None:
     """Return the result for a document, or None if its operation is to be sent."""
-    if document["state"] in TOMBSTONES:
-        return None
     if status.status is Status.EXISTS:
         if operation.kind == Kind.CREATE:
             return await _compare_arguments(context, operation, status)
         operation.dry_run = 1  # the leader only compares the states, even if the document is erased meanwhile
+        return None
+    if document["state"] in TOMBSTONES:
         return None
 
     plan = _plan_import(context, operation, document, status, origin)

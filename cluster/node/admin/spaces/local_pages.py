@@ -42,11 +42,11 @@ async def read_local_page(context: AdminContext, operation: Operation) -> Export
     page = await _read_replica(context, shard, operation)
 
     if page.next_page_token:
-        return ExportPage(page.documents, f"{shard}:{page.next_page_token}")
+        return ExportPage(page.documents, f"{shard}:{page.next_page_token}", page.erased)
     following = min((each for each in context.core.replicas if each > shard), default=None)
     if following is None:
-        return ExportPage(page.documents, "")
-    return ExportPage(page.documents, f"{following}:")
+        return ExportPage(page.documents, "", page.erased)
+    return ExportPage(page.documents, f"{following}:", page.erased)
 
 
 def find_local_copies(context: AdminContext, operation: Operation) -> list[tuple[ShardReplica, ExportedDocument]]:

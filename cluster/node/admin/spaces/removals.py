@@ -32,8 +32,9 @@ def status_request(number: int, document: DocumentId, principal: str) -> Operati
 
 
 def status_in(payload: Payload) -> KeyStatus:
-    """Return the status in the reply to a `status_request`."""
-    return next(iter(status_page_of(payload).documents), KeyStatus(""))
+    """Return the status in the reply to a `status_request`. That of an empty reply is unknown."""
+    statuses = status_page_of(payload).documents if payload else []
+    return next(iter(statuses), KeyStatus(""))
 
 
 async def fetch_status(context: AdminContext, document: DocumentId, principal: str) -> KeyStatus:

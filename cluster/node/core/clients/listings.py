@@ -39,6 +39,7 @@ class _Page(msgspec.Struct):
 
     documents: msgspec.Raw
     next_page_token: str
+    erased: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
 
 
 _page_decoder = msgspec.json.Decoder(_Page)

@@ -12,8 +12,9 @@ from itertools import chain
 from typing import Final, Literal
 
 from cluster.errors import StorageDamaged
-from cluster.ids import SYSTEM_SHARD, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.node.core.context import CoreContext
+from cluster.shard.apply.purges import markers_command
 from cluster.shard.map.recoveries import restored_ends
 from cluster.shard.purging import PAUSE_MS, Job, Proposer, Scrub, Sweeper
 from cluster.shard.replica import ShardReplica
@@ -97,6 +98,14 @@ class Purger:
         if replica.id in self._replaying and replica.applied > self._replaying[replica.id]:
             del self._replaying[replica.id]
             self._start(replica, "replayed", self._sweeper(replica).drop_replayed())
+
+    def propose_markers(self, replica: ShardReplica, space: str, origin: str, markers: bytes, now_ms: float) -> LogIndex | None:
+        """Have a shard store the markers of a fork or import. Return the entry, or None if it cannot be proposed now."""
+        index = None
+        with self._context.work_for(replica):
+            index = replica.proposer.propose_now([markers_command(space, origin, markers)], now_ms, self._context.turn)
+            self._context.replica_changed(replica, now_ms)
+        return index
 
     def _sweeper(self, replica: ShardReplica) -> Sweeper:
         return Sweeper(replica, self._context.turn, lambda: self._now_ms, self.scrub)

@@ -10,6 +10,7 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.archive.names import LOGS
+from cluster.shard.model.purge_summary import marker_of
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.system import deciders
 from tests.documents.conftest import loaded
@@ -223,3 +224,20 @@ def test_a_space_has_a_limited_number_of_deciders():
     assert len(deciders.record(full, "pages", ["teams"])) == deciders.DECIDERS_MAX + 1
     with pytest.raises(ValueError, match="at most"):
         deciders.record(full, "notes", ["teams"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("base_every_ms", [300, 3_600_000], ids=["from a base", "from the log"])
+def test_imported_markers_outlast_a_restart_and_a_restore(base_every_ms):
+    teams = Teams(archive=ArchiveConfig(every_ms=100, base_every_ms=base_every_ms))
+    world, store = teams.world, Store(teams.world)
+    core = world.leader("gone", "teams").core
+    replica = core.replicas[world.shard_of("gone", "teams")]
+    assert core.tasks.purger.propose_markers(replica, "teams", "old", marker_of(DocumentId("old", "gone")), world.now_ms)
+    store.run(3_000)
+    world.restart_all()
+    world.run_until(world.settled)
+    assert reason_of(world.client().insist(Kind.CREATE, "gone", space="teams")) == RETIRED
+
+    client = restored(store, cluster_id=b"another", loader=lambda node: AnyLoader()).client()
+    assert [reason_of(client.insist(Kind.CREATE, key, space="teams")) for key in ("gone", "other")] == [RETIRED, ""]
