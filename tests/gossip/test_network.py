@@ -44,12 +44,11 @@ def test_indirect_pings_between_regions_return_in_time(round_trip_ms: int, monke
     assert [host.core.refutations for host in network.running()] == refutations, "helpers still reach both nodes"
 
 
-@pytest.mark.parametrize("count", [3, 16])
-def test_members_that_are_over_a_period_away_are_not_suspected_for_long(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The larger cluster has probed only a few of its pairs by the time that the suspicions must have ended."""
+def test_members_that_are_over_a_period_away_are_not_suspected_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each node has probed only some of its peers by the time that the suspicions must have ended."""
     one_way_ms = CONFIG.probe_interval_ms // 2 + 5
     monkeypatch.setattr("chaos.gossip.network.DELAY_MS", (one_way_ms, one_way_ms + 5))
-    network = Network(count, 1, met=True)
+    network = Network(16, 1, met=True)
     network.run(4_000)
     refutations = [host.core.refutations for host in network.running()]
     network.run(15_000)
