@@ -9,6 +9,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -33,7 +34,7 @@ from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.waiting.watches import WaitingWatches
 from cluster.tools.local.examples import example
 from tests.counting import count_lines
-from tests.node.core.tally import TallyLoader
+from tests.node.core.tally import TallyInstance, TallyLoader
 from tests.shard.parts import Parts, with_tally
 from tests.shard.proposals.documents import unfiltered
 
@@ -78,6 +79,23 @@ def test_a_checkpoint_is_written_when_the_commands_since_outweigh_it() -> None:
         assert command_bytes < 2 * CHECKPOINT_BYTES_MIN
     assert command_bytes >= max(CHECKPOINT_BYTES_MIN, live.record_bytes())
     assert stored(parts) == live.record()
+
+
+@pytest.mark.parametrize("state_bytes", [1_000, 100_000])
+@pytest.mark.parametrize("steps", [2_000, 50_000, 2_000_000])
+def test_a_restart_repeats_no_more_steps_than_the_manual_allows(steps: int, state_bytes: int, monkeypatch) -> None:
+    run = TallyInstance.run
+    monkeypatch.setattr(TallyInstance, "run", lambda self, invocation: replace(run(self, invocation), steps=steps))
+    monkeypatch.setattr(TallyInstance, "size_bytes", lambda self: state_bytes)
+    parts = with_tally()
+    live = parts.live("a")
+    unsaved = most = 0
+    for _ in range(400):
+        parts.apply(parts.add("a", 1))
+        unsaved = 0 if stored(parts) == live.record() else unsaved + steps
+        most = max(most, unsaved)
+    allowed = max(262_144, 4 * live.record_bytes())
+    assert allowed / 2 - steps < most < allowed, "and checkpoints are not written needlessly often"
 
 
 def test_an_idle_document_is_written() -> None:
