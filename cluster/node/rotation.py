@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from cluster.foundation.logs import log_event
 from cluster.node.core.node_core import NodeCore
-from cluster.node.core.readiness import Readiness, Status, observe
+from cluster.node.core.readiness import Readiness, Status, logged_by
 from cluster.node.loop import monotonic_ms
 
 _log = logging.getLogger(__name__)
@@ -21,13 +21,13 @@ class Rotation:
 
     def __init__(self, core: NodeCore, election_timeout_ms: float, isolated: Callable[[], bool] = lambda: False) -> None:
         self._core = core
-        self._readiness = Readiness(election_timeout_ms)
+        self._readiness = Readiness(election_timeout_ms, logged_by(core))
         self._isolated = isolated
         self._logged = self._readiness.status
 
     def check(self) -> bool:
         """Return whether the node is ready. Call this regularly too, because it times how long leaders have been missing."""
-        seen = observe(self._core, monotonic_ms(), replicas=not self._readiness.has_caught_up)
+        seen = self._readiness.look(self._core, monotonic_ms())
         status = self._readiness.update(seen._replace(cut_off=seen.cut_off or self._isolated()), monotonic_ms())
         if status is not self._logged:
             self._logged = status

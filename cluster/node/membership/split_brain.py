@@ -116,7 +116,7 @@ class SplitBrainDetector:
         return [each for each in metadata.nodes if each.belongs and each.node not in excluded]
 
     def _make_claim(self, member: RegisteredNode) -> NameClaim:
-        return make_claim(self._core.metadata.current.nodes, member, serves=observe(self._core, 0.0, replicas=False).in_contact)
+        return make_claim(self._core.metadata.current.nodes, member, serves=observe(self._core, 0.0).in_contact)
 
     def _stop(self, cause: str) -> None:
         self._fence(IdentityFenced(f"{cause}; this node stops so that clients cannot use both", node=self._core.node))

@@ -7,8 +7,7 @@ import math
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.node.admin.context import AdminContext, Row, progress_row
-from cluster.shard.faults.parking import PURGE_WAITS, SPLIT_WAITS
-from cluster.shard.health import HealthEvent
+from cluster.node.core.readiness import applies_unaided
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_copying
@@ -37,10 +36,7 @@ def _has_backlog(replica: ShardReplica) -> bool:
     A replay alternates between applying and waiting for compilations. ListHalted reports such a wait too, but a replica that
     resumes between the two calls would be in neither response.
     """
-    health = replica.health
-    if replica.applied >= replica.raft.commit_index or health.stalled in (SPLIT_WAITS, PURGE_WAITS):
-        return False
-    return health.may_apply or health.after(HealthEvent.RETRY).may_apply
+    return replica.applied < replica.raft.commit_index and applies_unaided(replica)
 
 
 def _next_entry(replica: ShardReplica) -> tuple[float, float]:

@@ -35,6 +35,11 @@ class CodeDistribution:
         """Whether a deployment, or a checkpoint or history that this node has received, refers to this code."""
         return code_hash in self._context.metadata.codes or code_hash in self._context.programs.named
 
+    @property
+    def is_coming(self) -> bool:
+        """Whether the code that replicas are waiting for is being compiled, or a connected peer may still supply it."""
+        return not self._context.programs.missing or self.bundles.may_get_more(self._context.heartbeat_peers())
+
     def ask_for_missing(self, now_ms: float) -> None:
         """Request the code that replicas are waiting for, preferably from peers that respond."""
         context = self._context

@@ -70,7 +70,7 @@ def term(world):
 
 
 def is_held_back(node):
-    return observe(node.core, node.world.now_ms, replicas=True).behind
+    return bool(observe(node.core, node.world.now_ms, dict.fromkeys(node.core.replicas, 0)).behind)
 
 
 def test_leadership_stays_while_all_build_and_then_moves_once_to_the_first_that_finishes(rig):
@@ -115,7 +115,7 @@ async def test_a_transfer_and_a_rolling_update_wait_for_a_build(rig):
         changes.transfer(SHARD, builder.name, world.now_ms)
     rig.write()
     assert is_held_back(builder)
-    assert await index_builds(builder.core) == [{"shard_id": SHARD, "documents": 1}]
+    assert await index_builds(builder.core) == [{"shard_id": SHARD, "documents": 1, "progress": None}]
 
     rig.held.clear()
     world.run(KNOWN_MS)

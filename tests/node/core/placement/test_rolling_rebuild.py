@@ -9,7 +9,7 @@ import pytest
 from chaos.bench.search.seeding import SOURCE, SPACE
 from cluster.foundation.session.operations import Kind
 from cluster.node.core.config import CoreConfig
-from cluster.node.core.readiness import Readiness, Status, observe
+from cluster.node.core.readiness import Readiness, Status, logged_by
 from cluster.node.leader_transfer import shards_led, start_transfers
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.validity import drop_indexes
@@ -62,9 +62,9 @@ class Update:
         self.built_ms = world.now_ms + BUILD_MS
         node.boot()
         client = world.client(world.others(node)[0].name)
-        readiness = Readiness(1_000)
+        readiness = Readiness(1_000, logged_by(node.core))
 
-        while readiness.update(observe(node.core, world.now_ms, replicas=True), world.now_ms) is not Status.READY:
+        while readiness.update(readiness.look(node.core, world.now_ms), world.now_ms) is not Status.READY:
             began_ms = world.now_ms
             assert began_ms < self.built_ms + STEP_MS, "the node is ready once it has its indexes"
             assert began_ms >= self.built_ms or not set(shards_led(node.core)) & set(SHARDS), "others have the indexes"
