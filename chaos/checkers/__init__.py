@@ -18,6 +18,8 @@ Raft and apply:
     archive.py               the archive holds the committed log, and nodes retain entries until it does
     log_bytes.py             the logs of a node stay within their budget in bytes
     log_retention.py         every replica retains its log until it is too large or too old
+    repeated_work.py         a checkpoint bounds the steps that a restart repeats
+    readiness.py             a ready node has replayed its log, and stays ready under load
     offloading.py            offloaded documents are in the archive, and get no commands
     replicas.py              replicas have identical checkpoints at the same position
     erasures.py              erased data leaves no trace

@@ -96,6 +96,7 @@ Clients and operators:
     old_code.py             deploys until a space's timeline no longer lists code that documents need
     access_changes.py       revokes tokens and replaces an issuer's keys
     watch_churn.py          closes watches while their gateway fails over to a new leader
+    failed_deliveries.py    raises exceptions while gateways deliver events
     late_duplicates.py      delivers late duplicates of messages between documents
     late_retries.py         retries calls whose idempotency keys were evicted
     days.py                 membership scenarios in which machines join, leave and die

@@ -73,6 +73,7 @@ MARKS: dict[str, str] = {
     "clusters_rolled": "a rolling restart completed",
     "configurations_rolled_back": "a configuration entry was truncated from a log",
     "deletions": "a document was deleted",
+    "deliveries_failed": "a gateway raised an exception during a delivery",
     "divergences_found": "replicas of a document were found to have diverged",
     "heals": "a diverged document got a new epoch because a replica was outvoted",
     "divergences_undecided": "a diverged document was frozen because a voter was down or could not vote on its state",
