@@ -119,8 +119,9 @@ class Driver(ABC):
             self.carry_out(self._compute(core.flush))
 
         if not core.peers and not self.is_syncing and self._syncs_inline:
-            ends_ms = began_ms + CHAIN_MS
-            held, needs_sync = run_alone(core, self._compute, self._wall_ms, self.write, lambda: self._now_ms() >= ends_ms)
+            held, needs_sync = run_alone(
+                core, self._compute, self._wall_ms, self.write, lambda: self._now_ms() >= began_ms + CHAIN_MS
+            )
             if needs_sync:
                 self._sync()
             self.carry_out(held)

@@ -48,7 +48,7 @@ def run_alone(
                 write(output.batch)
             held.frames += output.frames  # frames may still be addressed to former peers
             held.deliveries += output.deliveries
-            needs_sync |= core.needs_sync
+            needs_sync = needs_sync or core.needs_sync
         if not core.goes_on or expired():
             break
     return held, needs_sync
