@@ -180,7 +180,7 @@ def open_replica(
         entered=entered,
     )
     members.adopt(raft.committed_configuration)
-    cache.lineage = raft.configuration_at(applied).lineage
+    cache.start_from(raft.configuration_at(applied).lineage)
     voters = _Voters(raft, members, around.programs.compilations, around.files)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
@@ -235,8 +235,7 @@ def _document_parts(
 ) -> DocumentParts:
     applier = Applier(shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
     reads = ReadScheduler(around.services.scheduler, shard)
-    cache.observer = applier
-    cache.reads = reads
+    cache.attach(applier, reads)
     damage = Damage()
     checks = AccessChecks()
     fanout = Fanout(applier, shard, around.watch_group_limits, around.reader.work, reads)

@@ -18,7 +18,6 @@ from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import SYSTEM_SHARD, LogIndex, ReplicaId
 from cluster.raft.events import Compact
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence import busy_documents
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shard.split import is_unconfirmed
 
@@ -168,7 +167,7 @@ class LogCompactor:
         """
         replica = self._replica
         seeks_code = replica.id == SYSTEM_SHARD and replica.services.programs.seeks_code
-        return bool(replica.cache.doubts.documents) or seeks_code or is_unconfirmed(replica)
+        return bool(replica.cache.unready.doubts.documents) or seeks_code or is_unconfirmed(replica)
 
     # -- truncation --------------------------------------------------------------------------------------------------
 
@@ -233,8 +232,8 @@ class LogCompactor:
         Return False if more documents must be checkpointed first, in which case the caller calls again.
         """
         replica = self._replica
-        busy_documents.save_after_runs(replica.cache, floor)  # the caller's next attempt gets further
-        floor = min(floor, replica.settled, LogIndex(replica.cache.oldest_missed - 1))
+        replica.cache.save_on_return(floor)  # the caller's next attempt gets further
+        floor = min(floor, replica.settled, LogIndex(replica.cache.unready.oldest_missed - 1))
         if replica.archive is not None:
             floor = replica.archive.floor(floor)
 

@@ -98,7 +98,7 @@ def test_parked_documents_catch_up_first_and_their_fault_rewinds_the_replica(rep
     monkeypatch.setattr(ShardReplica, "catching_up", [SimpleNamespace(next_index=3)] * 2)
     monkeypatch.setattr(ShardReplica, "apply_waits", False)
     monkeypatch.setattr(type(replica.cache), "discard", discard := Mock())
-    replica.cache.parked = {"some": None}
+    replica.cache.unready.parked = {"some": None}
     for is_expired, calls in (True, 1), (False, 3):
         apply(replica, is_expired=is_expired)
         assert (catch_up.call_count, replica.health) == (calls, WELL)
@@ -120,13 +120,13 @@ def test_splits_and_purges_wait_for_parked_documents(replica, monkeypatch):
     monkeypatch.setattr(apply_loop, "decode_entry", bytes)
     monkeypatch.setattr(apply_loop, "is_purge", lambda entry: True)
     monkeypatch.setattr(apply_loop, "apply_split", lambda *_: True)
-    applied, replica.cache.parked = replica.applied, {"some": None}
+    applied, replica.cache.unready.parked = replica.applied, {"some": None}
     for mark, reason in (EXTENDED_MARK, parking.PURGE_WAITS), (SPLIT_MARK, parking.SPLIT_WAITS):
         commit_payload(replica, bytes([mark]), monkeypatch)
         apply(replica)
         assert (replica.applied, replica.health.stalled, replica.retry_apply()) == (applied, reason, True)
 
-    replica.cache.parked = {}
+    replica.cache.unready.parked = {}
     apply(replica)
     assert replica.applied == applied + 1
 

@@ -9,7 +9,7 @@ from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig
 from cluster.shard.divergence import has_no_evidence
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence import cache, holds
+from cluster.shard.persistence import cache
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shard.replica import ShardReplica
 from tests.node.core.world import tallies
@@ -76,7 +76,7 @@ def test_a_leader_retains_the_log_for_an_interrupted_transfer_until_its_role_cha
 
 
 def test_no_log_is_truncated_while_a_divergence_is_undecided(replica):
-    holds.hold(replica.cache, name(LOW), doubted=True)
+    replica.cache.unready.hold(name(LOW), doubted=True)
     assert compact(replica, kept_entries=0) == (0, 0)
 
 

@@ -7,7 +7,6 @@ import pytest
 from cluster.foundation.session.operations import Kind
 from cluster.shard import purging
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence import holds
 from cluster.shard.purging import PAUSE_MS, RETRY_MS, Proposer, Sweeper
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
@@ -26,13 +25,13 @@ def test_a_purge_skips_other_spaces_waits_for_held_documents_and_proposes_one_pa
     client.result(Kind.WATCH, "a")
     replica, spaces = client.node.core.replicas[SHARD], frozenset([deleted])
     replica.services.metadata.deleted, last = spaces, replica.raft.last_index
-    holds.hold(replica.cache, name("b"), doubted=False)
+    replica.cache.unready.hold(name("b"), doubted=False)
 
     job = Proposer(replica, ReadyBuilder(), lambda: world.now_ms, lambda: world.wall_ms).purge_spaces(spaces)
     pauses = list(islice(job, 4))
     if deleted == "tally":
         assert (pauses, replica.raft.last_index, len(replica.fanout)) == ([PAUSE_MS, 0.0, RETRY_MS, RETRY_MS], last, 0)
-        holds.release_all(replica.cache)
+        replica.cache.unready.release_all()
     else:
         assert (pauses, len(replica.fanout)) == ([PAUSE_MS] * 4, 1)
 

@@ -19,7 +19,7 @@ from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.purge_summary import PurgeRecord
-from cluster.shard.persistence import cache, holds
+from cluster.shard.persistence import cache
 from cluster.shard.persistence.snapshot import MissingHistory
 from cluster.shard.proposals.proposer import Proposer
 from cluster.shard.reads.reader import Reader
@@ -202,9 +202,10 @@ def test_any_unfinished_work_keeps_a_replica_from_resting(replica, monkeypatch):
         (documents, "purged", PurgeRecord(unswept=("tally",)), True, True),
         (documents.indexer, "is_busy", True, False, True),
         *[(documents, field, some, True, True) for field in ("unsaved", "ended", "moved")],
-        (documents, "busy", some, False, True),
-        (documents, "loads", some, False, False),
-        *[(documents, field, some, False, field == "parked") for field in ("parked", "slicing", "touched")],
+        (documents.unready, "busy", some, False, True),
+        (documents.unready, "loads", some, False, False),
+        (documents.unready, "parked", some, False, True),
+        *[(documents, field, some, False, False) for field in ("slicing", "touched")],
         *[(stored, field, some, False, field != "leaving") for field in ("partial", "lacking", "leaving")],
     ]:
         with monkeypatch.context() as patch:
@@ -219,9 +220,9 @@ def test_the_log_shrinks_only_as_far_as_checkpoints_archive_and_doubts_allow(rep
         is_done = replica.compactor.shrink_log(999, 0.0, ReadyBuilder())
         return is_done, replica.log.snapshot.index
 
-    holds.hold(replica.cache, name(LOW), doubted=True)
+    replica.cache.unready.hold(name(LOW), doubted=True)
     assert shrink() == (True, 0)
-    holds.release_all(replica.cache)
+    replica.cache.unready.release_all()
     replica.health = WELL.after(HealthEvent.CODE_MISSING, "code")
     assert (shrink(), replica.retry_apply(), replica.retry_apply()) == ((True, 0), True, False)
 
@@ -241,7 +242,7 @@ def test_a_leader_splits_only_when_nothing_is_in_the_way(replica, monkeypatch):
         (Raft, "configured_index", 99, "changing"),
         (Raft, "transferring_to", 2, "transfer"),
         (replica.stored, "lacking", MissingHistory(0, 1, b""), "history"),
-        (replica.cache, "held", {name(LOW): None}, "parked"),
+        (replica.cache.unready, "held", {name(LOW): None}, "parked"),
     ]:
         with monkeypatch.context() as patch:
             patch.setattr(owner, field, value)
@@ -364,7 +365,7 @@ def test_apply_waits_for_a_busy_or_loading_document_only_if_the_next_entry_needs
     commit(replica, make(1, Kind.SEND))
     for blocks in False, True:
         documents = {name(LOW): SimpleNamespace(**{attribute: blocks}), name(HIGH): SimpleNamespace(**{attribute: False})}
-        setattr(replica.cache, field, documents)
+        setattr(replica.cache.unready, field, documents)
         assert replica.apply_waits != blocks
 
 
@@ -374,7 +375,7 @@ def test_a_follower_is_in_use_while_it_has_a_viewer_or_unfinished_work(replica, 
     assert not replica.is_used
     for field in "busy", "loads":
         with monkeypatch.context() as patch:
-            patch.setattr(replica.cache, field, {name(LOW): None})
+            patch.setattr(replica.cache.unready, field, {name(LOW): None})
             assert replica.is_used
     monkeypatch.undo()
     replica.submit(NEAR, [make(1, Kind.WATCH)])

@@ -5,8 +5,8 @@ budget.py              the memory limit that all caches of a node share
 housekeeping.py        the periodic pass that writes due checkpoints and measures documents
 eviction.py            evicts the least recently used documents
 damage.py              reports unreadable state and unrunnable code to the replica
-holds.py               holds documents while their replicas are compared
-busy_documents.py      withdraws a document from the cache while its commands are paused
+unready.py             the busy, loading, parked and held documents, and their transitions
+doubts.py              the undecided comparisons between replicas
 loads.py               loads large documents in time slices
 slicing.py             spreads the encoding of a large checkpoint over many turns
 slice_budget.py        the rows and bytes that one slice of a task may read

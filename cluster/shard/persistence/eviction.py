@@ -15,7 +15,7 @@ from operator import itemgetter
 
 from cluster.ids import Name
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.persistence import loads, slicing
+from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.slice_budget import BYTES_MAX
 from cluster.shard.storage.engine import Batch
@@ -55,7 +55,8 @@ def evict(
     documents = cache.documents
     if cache.listener is not None:
         cache.listener.forget_groups(GROUPS_SHARE * kept_bytes)
-    current = cache.eviction = cache.eviction or EvictionPass(least_recently_used(documents))
+    current = cache.eviction or EvictionPass(least_recently_used(documents))
+    cache.track_eviction(current)
 
     while cache.size_bytes > kept_bytes and budget.used_bytes > budget.target_bytes:
         if not current.leaving:
@@ -70,7 +71,7 @@ def evict(
         live = documents.get(name)
         if live is None or name in pinned or name == spared or (live.first_unsaved and not cache.writes_checkpoints):
             continue
-        if loads.is_reserved(cache, live, now_ms):
+        if cache.unready.is_reserved(live, now_ms):
             continue
         while live.first_unsaved and not (slicing.is_memory_short(cache, live) or slicing.prepare(cache, live)):
             if expired():
@@ -80,24 +81,21 @@ def evict(
         is_slow = bool(live.first_unsaved) or live.weighed_bytes >= BYTES_MAX
         if live.first_unsaved and not cache.save_soon(live, batch):
             continue
-        cache.size_bytes -= live.weighed_bytes
+        cache.evict(live)
         budget.used_bytes -= live.weighed_bytes
-        del documents[name]
         if current.leaving and (is_slow or len(current.leaving) % WEIGHED_AT_ONCE == 0) and expired():
             return False
 
-    cache.eviction = None
+    cache.track_eviction(None)
     return True
 
 
 def evict_ended(cache: DocumentCache, pinned: Container[Name], expired: Callable[[], bool]) -> bool:
     """Evict what remains of ended documents. Return False if time ran out."""
     while cache.ended:
-        name = cache.ended.pop()
-        live = cache.documents.get(name)
-        if live is not None and not (live.alive or live.first_unsaved or name in pinned):
-            cache.size_bytes -= live.weighed_bytes
-            del cache.documents[name]
+        live = cache.take_ended()
+        if live is not None and not (live.alive or live.first_unsaved or live.id in pinned):
+            cache.evict(live)
         if len(cache.ended) % WEIGHED_AT_ONCE == 0 and expired():
             return not cache.ended
     return True
@@ -106,7 +104,7 @@ def evict_ended(cache: DocumentCache, pinned: Container[Name], expired: Callable
 def free_moved(cache: DocumentCache, expired: Callable[[], bool]) -> bool:
     """Free the documents that a split has dropped. Return False if time ran out."""
     while cache.moved:
-        cache.moved.pop()
+        cache.free_one_moved()
         if expired():
             return not cache.moved
     return True

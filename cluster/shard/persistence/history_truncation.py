@@ -50,7 +50,7 @@ class HistoryTruncator:
     def __init__(self, cache: DocumentCache, history: HistoryStore) -> None:
         self._cache = cache
         self._history = history
-        cache.on_wake = self._wake
+        cache.report_wakes(self._wake)
 
     def cut(self, document: DocumentId, before_ms: int, batch: Batch, may_go: MayDelete = ANYTHING) -> None:
         """Delete the rows older than `before_ms`, as far as the remainder stays replayable. Raises StorageDamaged.

@@ -10,7 +10,7 @@ from collections.abc import Callable, Container
 from cluster.foundation.empty import NO_ITEMS
 from cluster.ids import LogIndex, Name
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.persistence import busy_documents, slicing
+from cluster.shard.persistence import slicing
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.eviction import WEIGHED_AT_ONCE, evict_ended, free_moved
 from cluster.shard.storage.engine import Batch
@@ -53,7 +53,7 @@ def housekeep(
     current = cache.housekeeping or HousekeepingPass()
     saved = not (has_room and cache.writes_checkpoints) or current.save_due(cache, now_ms, cut, batch, expired)
     done = saved and current.weigh_touched(cache, now_ms, expired)
-    cache.housekeeping = current if current.unfinished else None
+    cache.track_housekeeping(current if current.unfinished else None)
     if done and has_room:
         cache.note_written(applied, batch)
     return done
@@ -76,7 +76,7 @@ class HousekeepingPass:
     def save_due(self, cache: DocumentCache, now_ms: float, cut: LogIndex, batch: Batch, expired: Callable[[], bool]) -> bool:
         """Checkpoint the documents that are idle or have unsaved entries up to `cut`. Return False if time ran out."""
         if not self.unfinished:  # a resumed pass must not scan all unsaved documents again
-            busy_documents.save_after_runs(cache, cut)
+            cache.save_on_return(cut)
             unsaved = cache.unsaved.values()
             due = [
                 live
@@ -96,8 +96,7 @@ class HousekeepingPass:
     def weigh_touched(self, cache: DocumentCache, now_ms: float, expired: Callable[[], bool]) -> bool:
         """Measure the documents that commands have changed. Return False if time ran out."""
         if not self._unweighed:
-            self._unweighed = [live for live in cache.unsaved.values() if live.touched_ms >= cache.weighed_ms]
-            cache.weighed_ms = now_ms
+            self._unweighed = cache.begin_weighing(now_ms)
         while self._unweighed:
             live = self._unweighed.pop()
             if cache.documents.get(live.id) is live:

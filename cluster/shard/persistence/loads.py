@@ -2,22 +2,18 @@
 
 A load only decodes a stored checkpoint, and the document is absent from the cache until it ends. A caller that cannot wait
 finishes the load at once.
-
-Invariant: whatever replaces a document's checkpoint, or takes the document from the cache's care, first drops its load.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Final
 
 from cluster.documents.fibers import FIBERS, Fiber, Paused, pausable
 from cluster.documents.meter import pause_point
 from cluster.documents.runtime import Program
 from cluster.errors import StorageDamaged
-from cluster.errors.not_ready import DocumentLoading
 from cluster.ids import DocumentId, Name, ShardId
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.persistence.budget import SLICE_BYTES, CacheBudget
@@ -57,17 +53,6 @@ def is_slow(cache: DocumentCache, body: bytes) -> bool:
     return len(body) > SLICE_BYTES and FIBERS.enabled
 
 
-def request(cache: DocumentCache, document: DocumentId, program: Program, checkpoint_bytes: int) -> NoReturn:
-    """Queue the load of a document, and raise DocumentLoading."""
-    assert document not in cache.loads, "a second request waits for the first load, or finishes it"
-    load = Load(document, cache.reads.shard, program, MEMORY_PER_BYTE * checkpoint_bytes)
-    cache.loads = cache.loads or {}
-    cache.loads[document] = load
-    cache.budget.loads[load] = None
-    cache.reads.block(document)
-    raise DocumentLoading(document)
-
-
 def next_load(budget: CacheBudget) -> Load | None:
     """Return the load that gets the node's next slice. None starts while eviction lags, and those that block apply go first."""
     running = [load for load in budget.loads if load.fiber is not None]
@@ -86,7 +71,7 @@ def advance(cache: DocumentCache, load: Load, now_ms: float) -> bool:
     try:
         has_ended = _run_slice(cache, load)
     except StorageDamaged:
-        drop(cache, load.id)
+        cache.unready.drop_load(load.id)
         raise
     if not has_ended:
         return False
@@ -123,28 +108,3 @@ def restore(document: DocumentId, body: bytes, program: Program | None) -> LiveD
         return LiveDocument.load(document, body, program)
     except AssertionError as error:
         raise StorageDamaged(f"the checkpoint of {document} cannot be loaded: {error}") from error
-
-
-def finish(cache: DocumentCache, name: Name) -> LiveDocument | None:
-    """End a load now, and wake whatever waits for it. Return None if it had not started. Raises StorageDamaged."""
-    load = cache.loads.pop(name)
-    del cache.budget.loads[load]
-    cache.reads.unblock(name)
-    cache.reads.scheduler.notified[load.shard] = None
-    if load.fiber is not None:
-        while load.fiber in FIBERS.paused:
-            FIBERS.resume(load.fiber)
-        load.fiber.outcome()
-    return load.live
-
-
-def drop(cache: DocumentCache, name: Name) -> None:
-    """Discard a document's load, if it has one. It is finished first, because only a whole state can be unlinked and freed."""
-    if name in cache.loads:
-        with suppress(StorageDamaged):
-            finish(cache, name)
-
-
-def is_reserved(cache: DocumentCache, live: LiveDocument, now_ms: float) -> bool:
-    """Whether evicting a document would waste a load, which could keep those who wait from ever making progress."""
-    return live.touched_ms > now_ms or (bool(cache.loads) and any(live.id in load.entry for load in cache.loads.values()))

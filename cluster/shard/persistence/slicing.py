@@ -41,8 +41,7 @@ def postpone(cache: DocumentCache, live: LiveDocument) -> bool:
     dump = live.sliced_dump
     if tree is None or tree.size_bytes() <= cache.budget.slice_bytes or (dump and dump.root is tree and dump.is_ready):
         return False
-    cache.slicing = cache.slicing or {}
-    cache.slicing[live.id] = None
+    cache.queue_slicing(live.id)
     return True
 
 
@@ -66,4 +65,4 @@ def advance(cache: DocumentCache, batch: Batch) -> None:
         if not prepare(cache, live):
             return
         cache.save_soon(live, batch)
-    cache.slicing.pop(name, None)
+    cache.end_slicing([name])

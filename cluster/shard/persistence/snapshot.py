@@ -179,7 +179,7 @@ class StoredShard:
         self.lacking = self._load_lacking()
         self.changed: ChangedDocuments | None = None
         self._collected: ChangedDocuments | None = None
-        cache.awaits_history = self.lacking is not None
+        cache.note_history(is_awaited=self.lacking is not None)
         self.copied_through = LogIndex(0)
         self.asked_in_vain = False
         self.history_arrivals = 0
@@ -272,7 +272,7 @@ class StoredShard:
     def prepare(self, split: Split) -> SplitStaging:
         """Start copying the documents that a planned split moves."""
         staging = SplitStaging(split, self._cache.interval[1], self._records, self._records.beside(split.child), self._cache)
-        self._cache.on_change = staging.note
+        self._cache.report_changes(staging.note)
         return staging
 
     def narrow(self, interval: Interval, heir: ShardId, applied: LogIndex, batch: Batch) -> None:
@@ -282,7 +282,7 @@ class StoredShard:
             whole_through = min(whole_through, self.leaving.heir.whole_through)
         left = SplitChild(heir, self._cache.interval[1], whole_through)
 
-        self._cache.on_change = None
+        self._cache.report_changes(None)
         for live in self._cache.unsaved.values():  # the index may list files that their stored checkpoints do not
             if live.stored_waiting.files and not interval[0] <= key_hash(*live.id) < interval[1]:
                 named = PendingWork(files=live.stored_waiting.files)
@@ -488,7 +488,7 @@ class StoredShard:
             self._log.reset(turn.batch, meta)
         self._cache.switch_generation(partial.generation, meta.configuration.lineage)
         self._cache.note_purged(msgspec.structs.replace(self._cache.purged, through=0), turn.batch)
-        self._cache.on_change = None
+        self._cache.report_changes(None)
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
         if self.lacking is not None and is_comparable and collected is not None and collected.covers(applied):
@@ -601,7 +601,7 @@ class StoredShard:
         if lacking is None:
             self.changed = None
         self.history_arrivals += 1
-        self._cache.awaits_history = lacking is not None
+        self._cache.note_history(is_awaited=lacking is not None)
         purged = self._cache.purged  # the rows may come from a peer that has not applied a purge
         self._cache.note_purged(msgspec.structs.replace(purged, unswept=tuple(sorted(purged.floors))), batch)
         body = None if lacking is None else msgspec.msgpack.encode(lacking)

@@ -23,7 +23,6 @@ from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.parked import BusyRead
-from cluster.shard.persistence import busy_documents
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
@@ -75,7 +74,7 @@ class PausedReads:
         except Paused as paused:
             spent_ms = scheduler.charged_ms(scheduler.clock() - began_ms)
             busy = BusyRead(live, paused.fiber, replica.id, spent_ms, who, (function, arguments))
-        busy_documents.begin_pause(replica.cache, busy)
+        replica.cache.begin_pause(busy)
         replica.fanout.defer_round(live.id)
         raise ReadPaused(live.id)
 
@@ -98,7 +97,7 @@ class PausedReads:
     def finish(self, busy: BusyRead, turn: ReadyBuilder) -> None:
         """Return a document to use once its read has finished, and call the read's task."""
         assert self.replica is not None, "only the reads of a replica pause"
-        busy_documents.end_run(self.replica.cache, busy)
+        self.replica.cache.end_run(busy)
         self.replica.applier.report_read_failures(busy.live, busy.who)
         if all(who != busy.who for who, _ in busy.withdrawn):
             self._finished = busy
@@ -118,6 +117,6 @@ def _may_pause(replica: ShardReplica, live: LiveDocument) -> bool:
         return False
     cache = replica.cache
     # An entry that concerns all documents would otherwise wait for as long as reads overlap.
-    if any(busy.blocks_apply for busy in cache.busy.values()):
+    if any(busy.blocks_apply for busy in cache.unready.busy.values()):
         return False
-    return cache.documents.get(live.id) is live and busy_documents.may_pause(cache, live)
+    return cache.documents.get(live.id) is live and cache.unready.may_pause(live)

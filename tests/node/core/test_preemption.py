@@ -7,7 +7,6 @@ from cluster.foundation.session.operations import Consistency, Kind
 from cluster.ids import ShardId
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.outbox_queries import WAITS_CHANNEL, PendingQuery, encode
-from cluster.shard.persistence import busy_documents
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.scheduling.scheduler import BUSY_MAX
 from tests.documents.pauses import pausing
@@ -263,12 +262,12 @@ def test_busy_documents_get_half_of_the_cache_unless_there_is_only_one():
     needed = 2 * (a.weighed_bytes + b.weighed_bytes)
     for bytes_max, expected in [(needed, True), (needed - 1, False)]:
         cache.budget.bytes_max = bytes_max
-        assert busy_documents.may_pause(cache, b) == expected
+        assert cache.unready.may_pause(b) == expected
 
     cluster.holding = set()
     cluster.world.run_until(lambda: not cache.busy)
     cache.budget.bytes_max = 1
-    assert busy_documents.may_pause(cache, b)
+    assert cache.unready.may_pause(b)
 
 
 def test_a_discarded_run_is_not_kept_alive_by_its_unused_time_slice():

@@ -16,7 +16,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.entries import SEMANTICS, Abort, CommandKind, Entry, Isolation, encode_entry
 from cluster.shard.model.parked import CommandLocation, ParkedState
-from cluster.shard.persistence import busy_documents, slicing
+from cluster.shard.persistence import slicing
 from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.scheduling.scheduler import Scheduler
@@ -142,7 +142,7 @@ def test_a_paused_command_is_charged_and_traced_for_its_own_slices():
 def test_the_sender_of_an_interrupted_command_is_blamed_once_and_its_neighbour_still_counts():
     shard = Slow()
     shard.errors.append(runaway())
-    shard.cache.held = {name("a"): None}  # which keeps it from pausing
+    shard.cache.unready.held = {name("a"): None}  # which keeps it from pausing
     shard.start(shard.slow("a"), shard.slow("b"))
     assert [(live.id.key, ran.offsets) for live, ran in shard.scheduler.shares.ran] == [("a", [0])]
     assert [each.document.key for each in shard.applier.interrupted] == ["a"]
@@ -217,7 +217,7 @@ def test_failures_of_read_only_code_in_a_paused_command_are_reported_when_it_end
 
 def test_only_an_entry_for_a_parked_document_is_put_off_and_restarts_the_digest():
     shard = Slow()
-    shard.cache.parked = {name("a"): ParkedState(name("a"), CommandLocation(1, 0), Abort("time", ""), 1)}
+    shard.cache.unready.parked = {name("a"): ParkedState(name("a"), CommandLocation(1, 0), Abort("time", ""), 1)}
     shard.change("b")
     assert shard.applier.digest.origin == 0
     (reply,) = shard.apply(shard.add("a", 1))
@@ -281,7 +281,7 @@ def test_cancelled_runs_leave_no_half_changed_document_in_the_cache():
     shard = Slow()
     shard.change("a")
     shard.start(shard.add("a", 5), shard.slow("a"))
-    busy_documents.cancel_runs(shard.cache)
+    shard.cache.cancel_runs()
     assert (shard.cache.peek("tally", "a"), shard.list_unsaved()) == (None, [])
 
 
@@ -295,7 +295,7 @@ def test_a_withdrawn_verdict_is_dropped_at_once_but_not_during_a_run(monkeypatch
     monkeypatch.setattr(TallyInstance, "remote_policies", property(roles.get))
     shard.start(shard.slow("a"))
     for key in "a", "b", "c", "uncached":
-        busy_documents.withdraw_verdict(shard.cache, name(key), "ann", "source")
+        shard.cache.withdraw_verdict(name(key), "ann", "source")
     assert dropped == [("b", "ann", "source", None)]
     shard.finish("a")
     assert dropped[1:] == [("a", "ann", "source", None)]

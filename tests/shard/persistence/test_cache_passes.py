@@ -6,7 +6,7 @@ from cluster.errors import StaleRoute
 from cluster.errors.not_ready import DocumentCold
 from cluster.ids import Position
 from cluster.shard.model.purge_summary import PurgeRecord
-from cluster.shard.persistence import budget, eviction, holds, housekeeping, slice_budget
+from cluster.shard.persistence import budget, eviction, housekeeping, slice_budget
 from cluster.shard.persistence import cache as caching
 from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from tests.seeds import chance
@@ -126,7 +126,7 @@ def test_a_split_removes_the_moved_documents_from_every_list():
     cache = disk.cache
     disk.change(KEYS)
     for key in KEYS:
-        holds.hold(cache, name(key), doubted=True)
+        cache.unready.hold(name(key), doubted=True)
         cache.touch(name(key))
         cache.want(name(key))
 

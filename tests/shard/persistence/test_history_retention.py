@@ -5,7 +5,6 @@ import pytest
 from cluster.shard.apply.cold_storage import offload_command
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_first_row, is_cut, plain_row
-from cluster.shard.persistence import holds
 from cluster.shard.persistence.history_truncation import HistoryTruncator, first_record
 from cluster.shard.persistence.last_rows import as_first, drop_packed, last_row, put_back
 from tests.shard.apply.operations import A
@@ -62,7 +61,7 @@ def test_an_idle_document_keeps_only_its_last_row_unless_the_others_are_needed(o
     if obstacle == "unsaved":
         disk.change("a")
     elif obstacle == "held":
-        holds.hold(disk.cache, A, doubted=True)
+        disk.cache.unready.hold(A, doubted=True)
     elif obstacle == "moved":
         disk.cache.narrow((0, 1))
 
@@ -79,9 +78,9 @@ def test_the_last_row_of_a_cold_document_returns_with_its_checkpoint(awaits_hist
     assert not drop(disk), "the pack lacks the earlier row"
 
     cut(disk, 3_000)
-    holds.hold(disk.cache, A, doubted=True)
+    disk.cache.unready.hold(A, doubted=True)
     assert not drop(disk)
-    holds.release_all(disk.cache)
+    disk.cache.unready.release_all()
     assert [drop(disk), drop(disk), disk.history.first(A)] == [True, False, None]
 
     disk.cache.awaits_history = awaits_history

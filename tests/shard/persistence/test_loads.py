@@ -47,7 +47,7 @@ def test_another_load_starts_unless_a_limit_on_memory_is_exceeded(overrun, exces
 
 def test_only_the_documents_of_an_entry_that_waits_for_a_load_are_reserved(disk):
     disk.cache.loads[name("a")].entry = [name("a"), name("c")]
-    assert [loads.is_reserved(disk.cache, disk.live(key), 5_000.0) for key in "cd"] == [True, False]
+    assert [disk.cache.unready.is_reserved(disk.live(key), 5_000.0) for key in "cd"] == [True, False]
 
 
 def test_a_load_whose_checkpoint_has_disappeared_is_dropped_as_damage(disk):

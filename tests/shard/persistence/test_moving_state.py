@@ -16,7 +16,7 @@ from cluster.shard.model.entries import CommandKind, FirstRow, Isolation, decode
 from cluster.shard.model.parked import CommandLocation, ParkedState
 from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import cache as caching
-from cluster.shard.persistence import holds, split_data
+from cluster.shard.persistence import split_data
 from cluster.shard.persistence.changed_documents import ChangedDocuments
 from cluster.shard.persistence.snapshot import MissingHistory, ShardMetadata
 from cluster.shard.persistence.split_data import GENERATION, NO_HEIR
@@ -126,7 +126,7 @@ def test_a_parked_document_holds_the_log_and_returns_from_its_checkpoint(is_doub
     disk.change("ab")
     cache, parked = disk.cache, ParkedState(name("a"), CommandLocation(9, 0), None, 9)
     if is_doubted:
-        holds.hold(cache, name("a"), doubted=True)
+        cache.unready.hold(name("a"), doubted=True)
     cache.park(parked)
     assert (disk.list_unsaved(), cache.oldest_unsaved(), cache.size_bytes) == (["b"], 2, disk.live("b").weighed_bytes)
     with disk.batch() as batch:

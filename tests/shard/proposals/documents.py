@@ -9,9 +9,11 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId, NodeId
 from cluster.raft.lineage import UNFORKED
 from cluster.shard.model.link_freshness import AccessChecks
+from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.storage.keys import checkpoint_name, due_name, due_of
+from tests.shard.unready import make_unready
 
 ONE, TWO, THREE = [(NodeId("n1"), number) for number in (1, 2, 3)]
 """The streams of three clients."""
@@ -55,6 +57,11 @@ class Documents:
         return None if name in self.evicted else self.all.get(name)
 
     peek_even_if_busy = peek
+    withdraw_verdict = DocumentCache.withdraw_verdict
+
+    @property
+    def unready(self):
+        return make_unready(held=self.held, busy=self.busy)
 
     def find(self, *name):
         if name in self.errors:

@@ -593,7 +593,7 @@ def test_a_document_has_one_upgrade_at_a_time_and_gets_another_if_that_is_lost(e
 def test_upgrade_checks_end_with_their_slice_and_skip_held_documents(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slice_budget, "ROWS_MAX", 2)
     parts, keys = with_many(3)
-    parts.cache.held = {("tally", keys[0]): None}
+    parts.cache.unready.held = {("tally", keys[0]): None}
     for key in keys:
         parts.cache.touch(("tally", key))
     assert [[job.command.key for job in parts.batcher.upgrade_jobs()] for _ in range(2)] == [keys[1:2], keys[2:]]

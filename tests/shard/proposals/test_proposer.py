@@ -217,7 +217,7 @@ def test_a_queued_background_command_is_withdrawn_if_it_would_no_longer_be_made(
     replica = Replica()
     replica.propose(alarms=2)
     replica.apply()
-    replica.cache.held, replica.task.stale = {("tally", "b" if why == "held" else "c"): None}, why == "stale"
+    replica.cache.unready.held, replica.task.stale = {("tally", "b" if why == "held" else "c"): None}, why == "stale"
     replica.propose()
     assert (replica.apply(), replica.task.rejected, replica.proposer.backlog("tally")) == ([], replica.make_alarms(2)[1:], 0)
 

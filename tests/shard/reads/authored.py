@@ -47,7 +47,8 @@ class Authored(Disk):
 
     def __init__(self, source, keys):
         super().__init__(loader=AnyLoader())
-        self.reads = self.cache.reads = self.fanout.reads = ManualScheduler()
+        self.reads = self.fanout.reads = ManualScheduler()
+        self.cache.attach(self.cache.observer, self.reads)
         self.timeline = ()
         self.deploy(source)
         self.apply(*[self.create(key, code_hash=self.code_hash) for key in keys])

@@ -7,7 +7,6 @@ from cluster.documents.runtime import DELETE_CHANNEL
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.persistence import holds
 from cluster.shard.reads import export_pages
 from cluster.shard.reads.export_pages import ExportPage
 from tests.shard.apply.operations import offloaded
@@ -21,7 +20,7 @@ def shard():
     shard.index = 1
     shard.replay(offloaded(shard)[0])
     shard.apply(shard.add("b", 7), shard.command(CommandKind.DELETE, "c", DELETE_CHANNEL))
-    holds.hold(shard.cache, name("d"), doubted=False)
+    shard.cache.unready.hold(name("d"), doubted=False)
     shard.live("e").frozen = FREEZE_AFTER_DIVERGENCE
     return shard
 

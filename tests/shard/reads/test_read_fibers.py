@@ -8,7 +8,7 @@ from cluster.documents.paused_work import PAUSED_WORK
 from cluster.ids import Principal
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence import busy_documents
+from cluster.shard.persistence import unready
 from cluster.shard.reads import paused_reads
 from cluster.shard.reads.paused_reads import ReadPaused
 from tests.documents.pauses import pausing
@@ -94,7 +94,7 @@ def test_every_slice_of_a_read_is_charged_and_every_pause_counted(reads, exhaust
 def test_a_result_is_used_once_and_not_after_its_viewer_has_lost_a_verdict(reads, withdrawn, results):
     busy = reads.pause()
     for who in withdrawn:
-        busy_documents.withdraw_verdict(reads.replica.cache, busy.id, who, "org.is_agent/x")
+        reads.replica.cache.withdraw_verdict(busy.id, who, "org.is_agent/x")
     assert reads.finish(busy, calls=2) == results
 
 
@@ -126,7 +126,7 @@ def test_a_read_runs_to_its_end_if_no_further_document_may_become_busy(reads, ca
     if cause == "apply waits":
         busy.blocks_apply = True
     else:
-        monkeypatch.setattr(busy_documents, "BUSY_MAX", 1)
+        monkeypatch.setattr(unready, "BUSY_MAX", 1)
     assert reads.run(other) == 2
 
 

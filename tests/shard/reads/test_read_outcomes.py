@@ -13,7 +13,6 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import SUBSCRIBER, CommandKind, importer_of
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL
 from cluster.shard.model.read_observer import NO_OBSERVER
-from cluster.shard.persistence import holds
 from cluster.shard.reads import listings
 from cluster.shard.reads import reader as reading
 from cluster.shard.storage.engine import Family
@@ -61,7 +60,7 @@ def shard():
     shard.replay(offloaded(shard)[0])
     shard.apply(shard.command(CommandKind.DELETE, "c", DELETE_CHANNEL))
     shard.live("e")
-    holds.hold(shard.cache, name("d"), doubted=False)
+    shard.cache.unready.hold(name("d"), doubted=False)
     return shard
 
 
@@ -132,7 +131,8 @@ def test_the_caller_learns_of_reads_that_may_be_slow(monkeypatch):
 
 def test_only_reads_that_run_code_wait_for_the_scheduler_or_a_backoff(monkeypatch):
     gated, plain = Authored(GATED, "a"), Disk("a")
-    plain.cache.reads = plain.fanout.reads = gated.reads
+    plain.fanout.reads = gated.reads
+    plain.cache.attach(plain.cache.observer, gated.reads)
     gated.reads.saturated = True
     assert [run(each, Kind.READ) for each in (gated, plain)] == [Obstacle.TURN, "ok"]
     assert run(plain, Kind.WATCH, who=SUBSCRIBER) == Obstacle.TURN

@@ -113,7 +113,7 @@ class FollowerComparer:
 
 def _can_answer(replica: ShardReplica, question: DivergenceQuery) -> bool:
     """Return whether a replica has applied the entries that a query covers, and none of the query's documents is busy."""
-    busy = replica.cache.busy
+    busy = replica.cache.unready.busy
     if isinstance(question, CompareRequest):
         return question.applied <= replica.finished and not any((mark.space, mark.key) in busy for mark in question.marks)
     return question.settled <= replica.finished and (question.space, question.key) not in busy

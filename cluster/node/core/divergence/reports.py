@@ -29,7 +29,6 @@ from cluster.shard.messages.divergence import (
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import CHAIN_MARK_BYTES
-from cluster.shard.persistence import holds
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.engine import Batch
 
@@ -302,7 +301,7 @@ class DivergenceReports:
                 if heir:
                     self.keep(msgspec.structs.replace(report, shard=heir))
             elif shard == replica.id and replica.serves and self.doubts(replica, name):
-                holds.hold(replica.cache, name, doubted=True)  # the split reset all comparisons and released their documents
+                replica.cache.unready.hold(name, doubted=True)  # the split reset all comparisons and released their documents
                 self.fresh = True
         self.look_at_health(replica)
 

@@ -52,8 +52,8 @@ class RetiredReplay:
             checkpoints=around.checkpoints,
             interval=(shard.start, shard.end),
         )
-        cache.lineage = salvage.configuration.lineage.until(salvage.applied)
-        cache.awaits_history = salvage.history_gap != NO_GAP
+        cache.start_from(salvage.configuration.lineage.until(salvage.applied))
+        cache.note_history(is_awaited=salvage.history_gap != NO_GAP)
         if shard.shard != SYSTEM_SHARD:
             HistoryTruncator(cache, history)  # it attaches itself to the cache
 

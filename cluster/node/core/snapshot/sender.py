@@ -41,7 +41,6 @@ from cluster.shard.messages.ready import (
     SnapshotPull,
 )
 from cluster.shard.model.purge_summary import Markers, PurgeBounds
-from cluster.shard.persistence import holds
 from cluster.shard.persistence.snapshot import MissingHistory, Piece
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
@@ -205,7 +204,7 @@ class SnapshotSender:
         """Return when a transfer has work without a request from its receiver."""
         if isinstance(transfer, _HistoryStream) or transfer.offered:
             return self._abandoned_ms(transfer)
-        if transfer.replica.cache.oldest_missed <= transfer.point:
+        if transfer.replica.cache.unready.oldest_missed <= transfer.point:
             return now_ms + PAUSED_RUN_POLL_MS
         return now_ms
 
@@ -231,8 +230,10 @@ class SnapshotSender:
         """
         key = (replica.id, peer)
         node = replica.members.node_of(peer)
-        doubted = bool(replica.cache.doubts.documents)
-        if node is None or not replica.serves or replica.cache.doubts.withholds:  # do not send state that may have diverged
+        doubted = bool(replica.cache.unready.doubts.documents)
+        if (
+            node is None or not replica.serves or replica.cache.unready.doubts.withholds
+        ):  # do not send state that may have diverged
             return
         if not self._responds(node):
             return  # the transfer would checkpoint needlessly and occupy a slot that other receivers need
@@ -272,7 +273,7 @@ class SnapshotSender:
     def on_request(self, replica: ShardReplica, peer: ReplicaId, now_ms: float, turn: ReadyBuilder) -> None:
         """Handle a corrupt replica's request for a snapshot."""
         if replica.serves:
-            holds.withhold(replica.cache, peer)
+            replica.cache.unready.withhold(peer)
         self.open(replica, peer, now_ms, turn, damaged=True)
 
     def on_pull(self, replica: ShardReplica, pull: SnapshotPull, now_ms: float, turn: ReadyBuilder) -> None:
@@ -405,7 +406,7 @@ class SnapshotSender:
             replica.found_unreadable(error.message, turn)
             return
 
-        doubted = transfer.doubted or bool(replica.cache.doubts.documents)
+        doubted = transfer.doubted or bool(replica.cache.unready.doubts.documents)
         end = b""
         if not records:
             if pull is None:

@@ -142,7 +142,7 @@ def replay_metadata(
         metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _NoopMarker(), b"", {}
     )
     cache = DocumentCache(records, programs, Files(engine), 0, budget=CacheBudget(MEMORY_BYTES), checkpoints=True)
-    cache.lineage = source.lineage.until(source.point)
+    cache.start_from(source.lineage.until(source.point))
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(source.point))
 

@@ -31,7 +31,6 @@ from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, AccessChecks, Undecided, links_read_by
-from cluster.shard.persistence.busy_documents import withdraw_verdict
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.proposals.leader_task import LeaderTask
@@ -421,7 +420,7 @@ class RemotePolicyTask(LeaderTask):
 
     def _take_back(self, permit: _Permit, name: Name) -> None:
         del permit.users[name]
-        withdraw_verdict(self._cache, name, permit.question.who, permit.question.source)
+        self._cache.withdraw_verdict(name, permit.question.who, permit.question.source)
         self._reconsider(name, permit.order.caller)
 
     def _check_idle(self, permit: _Permit) -> None:

@@ -141,7 +141,7 @@ async def test_a_document_is_read_only_after_its_paused_command_has_finished(met
     admin = Admin()
     admin.client.create("a")
     busy = {DocumentId("tally", "a"): Mock()}
-    admin.core.replicas[ShardId(1)].cache.busy = busy
+    admin.core.replicas[ShardId(1)].cache.unready.busy = busy
     reading = asyncio.create_task(admin.call(method, document=DOCUMENT))
     for _ in range(10):
         await asyncio.sleep(0)

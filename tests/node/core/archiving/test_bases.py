@@ -13,7 +13,6 @@ from cluster.shard.archive.bases import decode_code
 from cluster.shard.archive.names import BASES, CODE, DAY_MS, LOGS, code_name, parse_base_name
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.model.document import decode_head
-from cluster.shard.persistence import holds
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.keys import document_of, history_shard
 from cluster.shard.system.program import bundle_hash
@@ -185,14 +184,14 @@ def test_no_base_is_written_while_a_divergence_is_unresolved() -> None:
     write_until(store, lambda: unfinished(store, shard))
     count = len(store.bases(shard))
     cache = leader_of(world, shard).core.replicas[shard].cache
-    holds.hold(cache, ("tally", "x"), doubted=True)
+    cache.unready.hold(("tally", "x"), doubted=True)
     world.run(100)
     before = set(store.names(BASES))
     store.run(3_000)
     new = [base for base in map(parse_base_name, set(store.names(BASES)) - before) if base is not None]
     assert all(base.shard != shard for base in new)
     assert leader_of(world, shard).core.archiver.deadline_ms > world.now_ms, "it waits, and does not try again and again"
-    holds.release(cache, ("tally", "x"))
+    cache.release(("tally", "x"))
     store.run(5_000)
     assert len(store.bases(shard)) > count
 

@@ -18,7 +18,7 @@ from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReadyBuilder, StreamKey
 from cluster.shard.model.entries import CommandKind, decode_row
-from cluster.shard.persistence import cache, holds
+from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
 from cluster.shard.reads.reader import Reader
 from cluster.shard.storage.engine import Batch, Family
@@ -621,9 +621,9 @@ def test_a_watched_document_gets_the_code_that_came_while_it_was_compared() -> N
     client.call(Kind.WATCH, "a", "", None, epoch=0, index=-1)
     core = world.leader("a").core
     replica = core.replicas[world.shard_of("a")]
-    holds.hold(replica.cache, ("tally", "a"), doubted=False)
+    replica.cache.unready.hold(("tally", "a"), doubted=False)
     deploy(world, client, SECOND)
-    holds.release(replica.cache, ("tally", "a"))
+    replica.cache.release(("tally", "a"))
     core.replica_changed(replica, world.now_ms)
     world.run_until(lambda: code_of(world, "a") == bundle_hash(SECOND), within_ms=5_000)
 

@@ -29,9 +29,9 @@ from cluster.shard.messages.divergence import (
     VerdictItem,
 )
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.persistence.holds import NO_DOUBTS
 from cluster.shard.replica import ShardReplica
 from tests.node.core.snapshot.stubs import Stub, make_replica, take_sent, work_for
+from tests.shard.unready import make_unready
 
 NAME = ("board", "a")
 SIDES = (Side(b"A", ("n1", "n2")), Side(b"B", ("n3",)))
@@ -48,10 +48,10 @@ class Leader:
     def __init__(self, monkeypatch):
         self.live = live = Stub(id=NAME, chain=b"A", epoch=1, index=9, uncut_epoch=1, record=bytes)
         self.replica = replica = make_replica(serves=True, leads=True, applied=50, time_ms=0, leader_node="n1")
-        replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, doubts=NO_DOUBTS)
+        unready = make_unready()
+        replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, unready=unready, release=unready.release)
         replica.stored = Stub(copied_through=0)
-        replica.__class__, replica.cache.busy = _Replica, {}
-        replica.cache.held, replica.cache.parked, replica.cache.touch_watched = {}, {}, len
+        replica.__class__ = _Replica
         replica.digest = Stub(first=0, through=lambda index: 0, retell=bool)
         vars(replica.raft).update(last_index=50, commit_index=50, progress={2: 50, 3: 50})
         replica.raft.committed_configuration = replica.raft.configuration
@@ -118,7 +118,7 @@ class Leader:
 
     @property
     def holds(self):
-        return NAME in self.replica.cache.held
+        return NAME in self.replica.cache.unready.held
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_a_document_that_cannot_be_loaded_ends_the_step_and_only_corruption_is_r
 @pytest.mark.parametrize(("parts_at", "index", "first"), [(4, 9, 4), (0, 9, 0), (0, divergence.MARKS_MAX + 7, 7)])
 def test_the_minority_is_repaired_and_the_document_is_held_until_it_confirms(leader, parts_at, index, first):
     leader.live.index = index
-    assert (len(leader.suspect()), leader.replica.cache.doubts.withholds) == (2, True)
+    assert (len(leader.suspect()), leader.replica.cache.unready.doubts.withholds) == (2, True)
     assert (leader.testify(3, b"B", parts_at), leader.report.remedy) == ([], Resolution.WAITING)
     (verdict,) = leader.testify(2, b"A")
     assert (verdict.receiver, verdict.record, verdict.divergence.sides) == (3, b"from %d" % first, SIDES)
@@ -176,11 +176,13 @@ def test_the_repair_waits_until_the_new_epoch_is_applied(leader):
     leader.plan, leader.replica.proposer = "heal", Stub(propose_now=lambda *_: 51)
     leader.suspect()
     assert leader.testify(2, b"A") == leader.testify(3, b"B") == leader.run(ANSWER_MS, VerdictItem) == []
-    assert (leader.report.next_epoch, leader.replica.cache.doubts.withholds) == (None, False), "a quorum may need a snapshot"
+    assert (leader.report.next_epoch, leader.replica.cache.unready.doubts.withholds) == (None, False), (
+        "a quorum may need a snapshot"
+    )
 
     leader.replica.applied, leader.live.chain, leader.live.epoch = 51, b"H", 2
     assert [each.divergence.next_epoch for each in leader.run(0, VerdictItem) if each.heals] == [2]
-    assert leader.replica.cache.doubts.withholds
+    assert leader.replica.cache.unready.doubts.withholds
 
 
 def test_a_leader_in_the_minority_hands_over_to_the_most_advanced_correct_voter(leader):
@@ -326,7 +328,7 @@ def test_a_split_moves_a_report_with_its_document_or_holds_the_document_again(le
     leader.reports.fresh, leader.replica.cache.owns = False, lambda *name: stays
     leader.reports.move_to_child(leader.replica, heir)
     assert ([report.shard for report in leader.reports.all()], leader.reports.fresh) == (shards, bool(shards))
-    assert leader.replica.cache.doubts.withholds == stays
+    assert leader.replica.cache.unready.doubts.withholds == stays
 
 
 def test_a_sum_that_is_ahead_of_the_leader_is_checked_once_the_leader_has_caught_up(leader):
@@ -352,7 +354,7 @@ def test_a_follower_sends_a_connected_leader_a_sum_that_it_has_not_reported(lead
 def test_each_step_of_an_examination_has_its_own_timeout(leader):
     leader.replica.raft.last_index = leader.replica.raft.commit_index = 51
     assert leader.suspect() == leader.run(ANSWER_MS) == []
-    assert (leader.detector.deadline_ms, leader.replica.cache.doubts.withholds) == (2 * ANSWER_MS, True)
+    assert (leader.detector.deadline_ms, leader.replica.cache.unready.doubts.withholds) == (2 * ANSWER_MS, True)
 
     leader.replica.applied = 51
     assert (len(leader.run(100)), leader.detector.deadline_ms) == (2, 100 + 2 * ANSWER_MS)
@@ -375,7 +377,7 @@ def test_replicas_that_agree_again_still_raise_the_epoch_once(leader, changes, p
     leader.plan, leader.replica.proposer = "heal", Stub(propose_now=lambda heals, *_: leader.events.extend(heals))
     leader.reports.keep(replace(REPORT, **changes))
     leader.run()
-    assert (leader.holds, leader.replica.cache.doubts.withholds) == (True, proposes)
+    assert (leader.holds, leader.replica.cache.unready.doubts.withholds) == (True, proposes)
 
     leader.testify(2, b"A")
     leader.testify(3, b"A")
@@ -454,32 +456,32 @@ def test_a_follower_takes_a_repair_only_from_its_current_leader(leader, obstacle
 
 
 def test_a_sum_is_checked_only_once_the_paused_commands_before_it_have_finished(leader):
-    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
+    leader.replica.cache.unready.busy = {NAME: Stub(lacked=50)}
     assert leader.report_sum(50) == []
 
-    leader.replica.cache.busy = {}
+    leader.replica.cache.unready.busy = {}
     leader.detector.housekeep(leader.replica, 0, leader.turn)
     assert len(leader.run(0, CompareRequest)) == 2
 
 
 def test_a_comparison_waits_for_a_document_that_is_busy_with_a_later_entry(leader):
-    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
+    leader.replica.cache.unready.busy = {NAME: Stub(lacked=50)}
     assert leader.report_sum(49) == []
 
-    leader.replica.cache.busy = {}
+    leader.replica.cache.unready.busy = {}
     assert len(leader.run(0, CompareRequest)) == 2
 
 
 def test_a_follower_gives_evidence_only_after_the_documents_run(leader, monkeypatch):
     vars(leader.replica).update(serves=False, leads=False, leader_node=None)
     monkeypatch.setattr(divergence, "give_evidence", lambda replica, request: "evidence")
-    leader.replica.cache.busy = {NAME: Stub(lacked=50)}
+    leader.replica.cache.unready.busy = {NAME: Stub(lacked=50)}
     assert leader.receive(EvidenceRequest(1, 2, 1, 1, *NAME, 40, b"B", 1, 1, []), str) == []
 
-    leader.replica.cache.busy = {}
+    leader.replica.cache.unready.busy = {}
     assert leader.run(0, str) == ["evidence"]
 
 
 def test_a_follower_compares_a_document_only_after_its_run(leader):
-    leader.replica.cache.busy = {NAME: Stub(lacked=51)}
+    leader.replica.cache.unready.busy = {NAME: Stub(lacked=51)}
     assert leader.receive(CompareRequest(1, 2, 1, 1, 50, [Stub(space=NAME[0], key=NAME[1])]), CompareReply) == []

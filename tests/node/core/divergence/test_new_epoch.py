@@ -20,7 +20,6 @@ from cluster.shard.map.hashing import key_hash
 from cluster.shard.messages.divergence import Resolution
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import decode_row
-from cluster.shard.persistence import holds
 from cluster.shard.proposals.proposer import Proposer
 from tests.node.core.archiving.store import Store
 from tests.node.core.clients.purses import FULL, Purses
@@ -204,13 +203,13 @@ def test_messages_between_documents_that_were_sent_before_heals_arrive_once() ->
     for key in (*keys, *keys):
         leader, live = purses.leader(key), purses.live(key)
         replica, epoch = leader.core.replicas[purses.shard_of(key)], live.epoch
-        holds.hold(replica.cache, live.id, doubted=False)
+        replica.cache.unready.hold(live.id, doubted=False)
         world.run(20)
         heal = heals.command(live.id, decode_record(live.record()), epoch + 1, "replicas differed")
         assert replica.proposer.propose_now([heal], world.now_ms, leader.core._turn) is not None
         purses.ask(Kind.READ, next(other for other in keys if other != key))
         world.run_until(lambda live=live, epoch=epoch: live.epoch > epoch)
-        holds.release(replica.cache, live.id)
+        replica.cache.release(live.id)
     assert purses.live(keys[0]).sends
     world.run(5)
     world.restart_all()

@@ -149,7 +149,8 @@ def test_a_failed_replica_abandons_its_work_and_only_its_first_exception_is_repo
     failures.contain(replica, error)
 
     assert (replica.resting, replica.interval_changed, replica.snapshots_wanted) == (False, False, [])
-    assert replica.child is replica.split_staging is replica.cache.on_change is None
+    assert replica.child is replica.split_staging is None
+    replica.cache.report_changes.assert_called_with(None)
     assert (forget.called, replica.cache.discard.called, replica.request_tracker.abandon.called) == (True, True, True)
     assert (list(context.turn.replies), list(context.schedule.ready), list(failures.failed)) == ([("n2", 5)], [1], [1])
 

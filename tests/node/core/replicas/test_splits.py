@@ -396,7 +396,7 @@ def test_a_snapshot_during_the_document_copy_restarts_the_copy() -> None:
     """The new shard must not begin with records that the snapshot has replaced."""
     world, client = started(compaction=SHORT_LOGS)
     follower = next(node for node in world.nodes.values() if not node.core.replicas[PARENT].leads and node is not client.node)
-    held = world.leader_of(PARENT).core.replicas[PARENT].cache.held = {("tally", STAYS): None}  # the entry has to wait
+    held = world.leader_of(PARENT).core.replicas[PARENT].cache.unready.held = {("tally", STAYS): None}  # the entry has to wait
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: (copy := follower.core.replicas[PARENT].split_staging) is not None and copy.ready)
     world.cut_off(follower.name)

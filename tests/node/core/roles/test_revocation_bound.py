@@ -220,7 +220,7 @@ def test_the_lease_of_a_link_ends_while_its_document_has_yet_to_store_a_late_upd
     desk = Desk("link")
     keep_the_source_busy(desk)
     desk.world.run(BOUND_MS / 2)
-    desk.replica.cache.held = {(TICKETS, desk.ticket): None}
+    desk.replica.cache.unready.held = {(TICKETS, desk.ticket): None}
     desk.source_replica.fanout.reads.unblock((ORGS, desk.org))
     desk.source.core.replica_changed(desk.source_replica, desk.world.now_ms)
     desk.world.run(BOUND_MS / 2)

@@ -12,8 +12,8 @@ from cluster.raft.messages import Configuration, SnapshotMeta
 from cluster.raft.replication import THIN_BYTES_PER_MS
 from cluster.shard.compaction import CompactionConfig, LogCompactor
 from cluster.shard.messages.ready import HistoryPull, ReadyBuilder, SnapshotPull
-from cluster.shard.persistence.holds import NO_DOUBTS
 from tests.node.core.snapshot.stubs import Stub, make_replica, take_sent, work_for
+from tests.shard.unready import make_unready
 
 ROUND_TRIP_MS = 100
 PATIENCE_MS = 1_000
@@ -45,7 +45,7 @@ class Sender:
         leader = make_replica(serves=True, leads=True, settled=20, applied=20, time_ms=9, archive=None)
         leader.log_size = Stub(allowance_bytes=0)
         leader.compactor = LogCompactor(leader, CompactionConfig())
-        leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}))
+        leader.cache = Stub(unready=make_unready(), generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}))
         leader.raft.snapshot = Stub(index=10)
         leader.raft.snapshot_at = lambda index: SnapshotMeta(index, 5, Configuration((1, 2, 3), highest=3))
         leader.stored = Stub(clears=False, lacking=None, read_history=self._read_history)

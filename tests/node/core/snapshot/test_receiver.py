@@ -43,9 +43,10 @@ def make_follower(shard=1):
     """Return a follower that has applied its whole log of 8 entries. Its store is real, but it only records an installation."""
     follower = make_replica(shard, leads=False, wants_snapshot=False, settled=8, applied=8, catching_up=(), leader_node="n2")
     follower.cache = Stub(generation=0, interval=(10, 99), written_through=0, owns=lambda *name: True)
+    follower.cache.note_history = lambda is_awaited: None
     follower.cache.purged, follower.events = Stub(floors={}, erased={}), []
     follower.cache.note_purged = lambda purged, batch: follower.events.append("floors")
-    follower.engine, log = MemoryEngine(), Stub(last_index=8)
+    follower.engine, log = MemoryEngine(), Stub(last_index=8, snapshot=Stub(index=0))
     follower.records = CheckpointStore(follower.engine, shard)
     follower.stored = StoredShard(follower.records, None, log, follower.cache, None, None)
     follower.raft.commit_index, follower.snapshot_index_min = 8, 8

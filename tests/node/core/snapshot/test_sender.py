@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from cluster.errors import InvalidRequest
+from cluster.ids import DocumentId
 from cluster.node.core.snapshot import sender
 from cluster.node.core.snapshot.sender import SILENT_PATIENCES, SnapshotEnd, decode_end
 from cluster.node.core.snapshot.transfers import NUMBER_MAX, TransferConfig, Transfers, check_item
@@ -24,10 +25,11 @@ from cluster.shard.messages.ready import (
     SnapshotRequest,
 )
 from cluster.shard.persistence.changed_documents import REQUESTED_MAX
-from cluster.shard.persistence.holds import NO_DOUBTS
+from cluster.shard.persistence.doubts import NO_DOUBTS
 from cluster.shard.persistence.snapshot import MissingHistory
 from tests.node.core.snapshot.stubs import Stub, make_replica, raise_damage, take_sent, work_for
 from tests.shard.stand_ins import with_real
+from tests.shard.unready import make_unready
 
 PATIENCE_MS = 100
 SILENCE_MS = SILENT_PATIENCES * PATIENCE_MS
@@ -46,7 +48,7 @@ def make_leader(shard=1):
     leader = make_replica(shard, serves=True, leads=True, settled=20, applied=21, time_ms=9, archive=None, failures=[])
     leader.is_unconfirmed, leader.log_size = False, Stub(allowance_bytes=65)
     leader.compactor = LogCompactor(leader, CompactionConfig())
-    leader.cache = Stub(doubts=NO_DOUBTS, generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}), oldest_missed=21)
+    leader.cache = Stub(unready=make_unready(), generation=0, interval=(0, 99), purged=Stub(floors={}, erased={}))
     leader.raft.snapshot, leader.raft.snapshot_at = Stub(index=10), lambda index: SnapshotMeta(index, 5, VOTERS)
     leader.stored = Stub(clears=False, lacking=None, inherits_until_ms=0)
     leader.stored.read = lambda generation, after, size: [record for record in RECORDS if record[0] > after][:1]
@@ -120,7 +122,7 @@ def test_a_transfer_saves_then_offers_then_sends_each_requested_chunk_within_the
 def test_a_transfer_does_not_spin_while_a_paused_run_delays_a_checkpoint():
     node = Sender()
     node.leader.save_some = lambda point, turn: False
-    node.leader.cache.oldest_missed = 20
+    node.leader.cache.unready.busy = {("a", "b"): Stub(id=DocumentId("a", "b"), lacked=21, first_unsaved=20)}
     assert (node.start(2), node.transfers.deadline_ms(0)) == ([], sender.PAUSED_RUN_POLL_MS)
 
 
@@ -139,9 +141,9 @@ def test_no_transfer_starts_if_the_receiver_is_unreachable_or_the_state_is_in_do
     node.silent = {"n2"} if obstacle == "silent" else set()
     node.leader.places.pop(2 if obstacle == "removed" else 3)
     node.leader.serves = obstacle != "unhealthy"
-    node.leader.cache.doubts = NO_DOUBTS._replace(documents={("a", "b")} if obstacle == "disputed" else ())
+    node.leader.cache.unready.doubts = NO_DOUBTS._replace(documents={("a", "b")} if obstacle == "disputed" else ())
     assert node.start(2) == node.receive(SnapshotRequest(1, 2)) == node.failed == []
-    assert node.leader.cache.doubts.withheld == ({2} if obstacle == "disputed" else set())
+    assert node.leader.cache.unready.doubts.withheld == ({2} if obstacle == "disputed" else set())
 
 
 @pytest.mark.parametrize(
@@ -211,9 +213,9 @@ def test_a_waiting_transfer_starts_when_a_slot_is_free_unless_its_replica_has_st
 @pytest.mark.parametrize("is_doubted_at_first", [False, True])
 def test_chunks_are_marked_if_a_dispute_existed_at_any_time(is_doubted_at_first):
     node, doubts = Sender(), [NO_DOUBTS, NO_DOUBTS._replace(documents={("a", "b")}, yields=True)]
-    node.leader.cache.doubts = doubts[is_doubted_at_first]
+    node.leader.cache.unready.doubts = doubts[is_doubted_at_first]
     node.start(2)
-    node.leader.cache.doubts = doubts[not is_doubted_at_first]
+    node.leader.cache.unready.doubts = doubts[not is_doubted_at_first]
     ((_, chunk),) = node.pull(b"b")
     assert (chunk.doubted, decode_end(chunk.end).doubted) == (True, True)
 
