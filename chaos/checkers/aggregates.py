@@ -78,7 +78,7 @@ class Aggregates(WorkloadChecker):
             for name in self.names:
                 if replica.cache.owns(*name) and name not in replica.fanout.documents:
                     with suppress(StorageError):
-                        found = replica.cache.peek_even_if_busy(*name) or replica.cache.read_checkpoint(DocumentId(*name))
+                        found = replica.cache.peek_metadata(*name) or replica.cache.read_checkpoint(DocumentId(*name))
                         if found and (decode_record(found) if isinstance(found, bytes) else found).code_hash == code_hash:
                             self.idle.add(name[1])
 
@@ -98,7 +98,7 @@ class Aggregates(WorkloadChecker):
         state, progress = totals._by_space.get(SPACE), cache.indexer.progress.get(SPACE)
         if state is None or state.outdated is None or progress is None or progress.after is not None:
             return  # the leader must not serve this index, which `answered` verifies
-        compared = (state, replica.applied, len(cache.busy), len(state.changed))
+        compared = (state, replica.applied, len(cache.unready.busy), len(state.changed))
         if self._compared.get(replica.id) == compared:
             return
         self._compared[replica.id] = compared
@@ -106,7 +106,7 @@ class Aggregates(WorkloadChecker):
         for name in sorted(self.names):
             if cache.owns(*name) and name[1] not in state.changed:
                 entry = cache.indexer.store(SPACE).entry(name[1])
-                if name in cache.busy:
+                if name in cache.unready.busy:
                     continue  # it is compared when its run ends
                 expected = _contribution_of(cache.peek(*name) or cache._load(DocumentId(*name)), replica)
                 if entry.parts.get(AGGREGATE) != expected and entry.code_hash not in progress.lacking:

@@ -208,7 +208,7 @@ def _lacking(replica: ShardReplica) -> str:
     if through < replica.applied:
         return _span({through + 1, replica.applied})
     # No base can be taken while a divergence is unresolved.
-    based = replica.archive.archived.base or replica.cache.doubts.documents
+    based = replica.archive.archived.base or replica.cache.unready.doubts.documents
     return "" if based else "a base"
 
 

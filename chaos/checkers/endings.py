@@ -31,7 +31,7 @@ class Expiries(Observer):
         now_ms = self.world.now_ms
         for replica in node.core.replicas.values():
             for key, used_ms in list(self.used_ms.items()):
-                live = replica.cache.peek_even_if_busy(SPACE, key)
+                live = replica.cache.peek_metadata(SPACE, key)
                 if live is not None and live.epoch and not live.alive:
                     if now_ms < used_ms + PERIOD_MS - SKEW_MS:
                         raise Violation("endings", f"{live.id} expired {now_ms - used_ms:.0f} ms after its last use")

@@ -57,7 +57,7 @@ class Erasures(Checker):
         """Check a document as soon as it is erased, because later commands may overwrite what the erasure has missed."""
         touched, self._touched = self._touched | self._busy.pop(node.name, {}), {}
         for shard, key in touched:
-            if shard in node.core.replicas and (SPACE, key) in node.core.replicas[shard].cache.busy:
+            if shard in node.core.replicas and (SPACE, key) in node.core.replicas[shard].cache.unready.busy:
                 self._busy.setdefault(node.name, {})[shard, key] = None
                 continue
             secret, position = self._ordered[key]
@@ -101,7 +101,7 @@ class Erasures(Checker):
 def _is_kept(replica: ShardReplica) -> bool:
     """Whether the log must be retained, for a lagging follower or an unresolved divergence."""
     lacking = replica.leads and min(replica.raft.progress.values()) < replica.applied
-    return lacking or bool(replica.cache.doubts.documents)
+    return lacking or bool(replica.cache.unready.doubts.documents)
 
 
 def _stored(node: SimulatedNode, replica: ShardReplica, document: DocumentId) -> Iterator[tuple[str, bytes]]:

@@ -64,9 +64,9 @@ class Replicas(Checker):
         touched, self._touched = self._touched | self._busy.pop(node.name, {}), {}
         for shard, name in touched:
             replica = node.core.replicas.get(shard)  # type: ignore[call-overload]
-            if replica is not None and name in replica.cache.busy:
+            if replica is not None and name in replica.cache.unready.busy:
                 self._busy.setdefault(node.name, {})[shard, name] = None
-                running = replica.cache.busy[name].live
+                running = replica.cache.unready.busy[name].live
                 self.newest[name] = max(self.newest.get(name, NOWHERE), (running.epoch, running.index))
                 continue
             live = replica.cache.peek(*name) if replica is not None else None

@@ -44,7 +44,7 @@ class Suspension(Observer):
         if replica.proposer.proposals.at(LogIndex(index)) is None:
             return  # another leader has proposed it
 
-        live = replica.cache.peek_even_if_busy(command.space, command.key)
+        live = replica.cache.peek_metadata(command.space, command.key)
         if live is not None and live.program is not None and 0 < live.program.semantics < FORMAT:
             kind = CommandKind(command.kind).name
             raise Violation(CHECKER, f"{node.name} proposed {kind} for {live.id}, which has format {live.program.semantics}")

@@ -31,7 +31,7 @@ def _with_pauses(reach: Reach) -> Reach:
 @mutant("a split does not copy the changes of a command that was paused", _with_pauses(only("ledger", "splits_ms")))
 def split_misses_a_paused_command(patch: Patch) -> None:
     def note(staging: SplitStaging, live: LiveDocument) -> None:
-        if live.id not in staging._cache.busy:
+        if live.id not in staging._cache.unready.busy:
             mark(staging, live)
 
     def resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:
@@ -52,11 +52,15 @@ def snapshot_overlooks_a_busy_document(patch: Patch) -> None:
 def busy_document_read_from_disk(patch: Patch) -> None:
     def find(cache: DocumentCache, space: str, key: str, waits: bool = False) -> LiveDocument | None:
         found: LiveDocument | None
-        found = cache._load_stored(DocumentId(space, key)) if (space, key) in cache.busy else before(cache, space, key, waits)
+        found = (
+            cache._load_stored(DocumentId(space, key))
+            if (space, key) in cache.unready.busy
+            else before(cache, space, key, waits)
+        )
         return found
 
     def start_code(reader: Reader, live: LiveDocument, operation: Operation, unanswered: UnansweredReads) -> None:
-        if live.id not in reader._cache.busy:
+        if live.id not in reader._cache.unready.busy:
             ask_scheduler(reader, live, operation, unanswered)
 
     before = patch.set(DocumentCache, "find", find)
@@ -66,7 +70,7 @@ def busy_document_read_from_disk(patch: Patch) -> None:
 @mutant("a document that is being loaded is taken for a new one", _with_pauses(only("ledger", cache_bytes_max=1)))
 def loading_document_taken_for_new(patch: Patch) -> None:
     def load(cache: DocumentCache, document: DocumentId, waits: bool = False) -> LiveDocument:
-        is_paused = waits and document in cache.loads and cache.loads[document].fiber is not None
+        is_paused = waits and document in cache.unready.loads and cache.unready.loads[document].fiber is not None
         found: LiveDocument = LiveDocument(document) if is_paused else before(cache, document, waits)
         return found
 

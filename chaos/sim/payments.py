@@ -107,7 +107,9 @@ class Payments(Observer):
         while self._ask(Kind.SEND, "order").failure is not None:
             self._paid(10)
         due_ms = world.now_ms + DUE_MS
-        while any((ACCOUNTS, SPACE) in each.cache.busy for node in world.running() for each in node.core.replicas.values()):
+        while any(
+            (ACCOUNTS, SPACE) in each.cache.unready.busy for node in world.running() for each in node.core.replicas.values()
+        ):
             world.run_until(world.now_ms + 1.0)
         account = world.final_view((ACCOUNTS, SPACE), world.clients[0].name) or {"paid": 0, "left": 0}
         most = max(0, account["left"] + self._logged_steps - account["paid"]) + 2 * LEASE_STEPS * len(world.running())

@@ -55,7 +55,7 @@ _OWNER = RegisteredNode(NodeId("restored"), MembershipState.ACTIVE, b"", "0.0.0.
 def restore_archive(world: World) -> None:
     """Restore the archive of a run. Raises Violation if a document has changed."""
     assert world.scenario.archive is not None
-    if any(replica.cache.doubts.documents for node in world.running() for replica in node.core.replicas.values()):
+    if any(replica.cache.unready.doubts.documents for node in world.running() for replica in node.core.replicas.values()):
         return  # no base is written of such a shard, so there may be a gap
     before = _documents(world, *[node.core for node in world.running()])
     survivor = _survivor(world) if world.scenario.archive.recovers else None

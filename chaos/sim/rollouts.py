@@ -163,7 +163,7 @@ class RolloutRunner(Observer):
             for space, key in self.world.documents_of(leader.id):
                 if space == self._rollout.space and (last is not RolloutStage.CANARY or key in self._rollout.canaries):
                     with suppress(StorageDamaged):  # latent corruption that the node has not read yet
-                        live = leader.cache.peek_even_if_busy(space, key) or leader.cache.get(space, key)
+                        live = leader.cache.peek_metadata(space, key) or leader.cache.get(space, key)
                         if live.instance is not None and live.code_hash != wanted:
                             yield space, key
 

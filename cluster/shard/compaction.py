@@ -265,7 +265,7 @@ class LogCompactor:
             return
 
         cache.save_older_than(wanted, turn.batch, math.inf)
-        if cache.writes_checkpoints and any(0 < live.first_unsaved <= old for live in cache.unsaved_or_busy()):
+        if cache.writes_checkpoints and any(0 < live.first_unsaved <= old for live in cache.ahead_of_checkpoints()):
             self.overdue = max(self.overdue, old)
 
     def _advance_replay_point(self, wanted: LogIndex, turn: ReadyBuilder) -> None:

@@ -67,5 +67,6 @@ def _waiting_keys(cache: DocumentCache, space: str) -> list[str] | None:
     failing = cache.list_failing(b"", INDEXED_MAX - len(due) - len(sending))
     if len(due) + len(sending) + len(failing) >= INDEXED_MAX:
         return None
-    names = [*(due_of(row)[1] for row in due), *map(document_of, [*sending, *failing]), *cache.unsaved, *cache.busy]
+    names = [*(due_of(row)[1] for row in due), *map(document_of, [*sending, *failing])]
+    names += [live.id for live in cache.ahead_of_checkpoints()]
     return sorted({name[1] for name in names if name[0] == space})

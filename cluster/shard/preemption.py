@@ -65,7 +65,7 @@ def _resume(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder, slices: 
 
 def _end_read(replica: ShardReplica, busy: BusyRead, turn: ReadyBuilder) -> None:
     replica.fanout.paused_reads.finish(busy, turn)
-    if (again := replica.cache.busy.get(busy.id)) is not None:  # the rest of the read has paused
+    if (again := replica.cache.unready.busy.get(busy.id)) is not None:  # the rest of the read has paused
         again.must_save |= busy.must_save
         return
     _resume_use(replica, busy, turn)

@@ -121,7 +121,7 @@ class Proposer:
             for name in names:
                 after = name
                 (since_ms, document) = keys.due_of(name)
-                if document in in_flight or document in cache.held or document in cache.busy:
+                if document in in_flight or cache.unready.is_occupied(document):
                     continue
                 body = cache.record(document)
                 if body is None:
@@ -164,7 +164,11 @@ class Proposer:
         cache = self._replica.cache
         if not records:
             return True
-        if cache.has_lagging or replica.compactor.retention.sending or any(each in cache.held for each in records):
+        if (
+            cache.unready.has_lagging
+            or replica.compactor.retention.sending
+            or any(each in cache.unready.held for each in records)
+        ):
             return False
         floors: dict[str, PurgeBounds] = {}
         for (space, _), record in records.items():

@@ -82,7 +82,7 @@ def obstacle(replica: ShardReplica) -> str:
         return "a leadership transfer is in progress"
     if replica.stored.expects_history:  # otherwise no replica of the child might have the full history
         return "its leader is still receiving history"
-    if replica.cache.held:
+    if replica.cache.unready.held:
         return "documents are parked, or are being compared between replicas"
     return ""
 
@@ -129,7 +129,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
 
     history_heir = NO_HEIR if heir is None else split.child
     replica.narrow((start, split.at), history_heir, turn)
-    replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
+    replica.cache.note_split(":".join([str(part) for part in (split.shard, split.at, split.child, end)]))
     replica.request_tracker.split_applied(index, turn, moved=replica.leads)
     return True
 

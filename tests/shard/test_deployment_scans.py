@@ -124,12 +124,11 @@ def test_handlers_are_found_through_the_indexes_unless_those_are_too_long(alarms
     due = [due_name(5, DocumentId("shop", "due"))] * alarms
     sending = [checkpoint_name(DocumentId(*name)) for name in [("shop", "sends"), ("hall", "other")][:senders]]
     cache = SimpleNamespace(
-        busy={},
-        check_idle=lambda name: None,
+        check_readable=lambda name: None,
         due=lambda after, until_ms, limit: due[:limit],
         sending=lambda after, limit: sending[:limit],
         list_failing=lambda after, limit: [checkpoint_name(DocumentId("shop", "failed"))][:limit],
-        unsaved=[DocumentId("shop", key) for key in ("unsaved", "never saved", "frozen", "a")],
+        ahead_of_checkpoints=lambda: [record(id=DocumentId("shop", key)) for key in ("unsaved", "never saved", "frozen", "a")],
         read_checkpoint=lambda name: name.key if name.key in keys else None,
         peek=lambda *name: None,
         generation=0,

@@ -21,12 +21,13 @@ from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
 from tests.documents.handlers.linked import SOURCE, Linked
 from tests.shard.proposals.documents import unfiltered
+from tests.shard.unready import FakeCache
 
 
-class Memory(dict[tuple[str, str], Any]):
+class Memory(FakeCache, dict[tuple[str, str], Any]):
     """A cache of documents of one space."""
 
-    held = recovered = busy = ()
+    recovered = ()
 
     def make_task(self) -> Links:
         return Links(self, Damage(), AccessChecks(), NO_OBSERVER, unfiltered)
@@ -37,7 +38,7 @@ class Memory(dict[tuple[str, str], Any]):
     def peek(self, space: str, key: str) -> Any:
         return self.get((space, key))
 
-    peek_even_if_busy = peek
+    peek_metadata = peek
 
     find = peek
 

@@ -40,7 +40,7 @@ def replica(cluster):
 
 def apply(replica):
     """Take a turn in which the scheduler grants a slice to `a`, if that is busy."""
-    replica.services.scheduler.granted = replica.cache.busy.get(A)
+    replica.services.scheduler.granted = replica.cache.unready.busy.get(A)
     apply_committed(replica, 0.0, turn := ReadyBuilder(), lambda: False)
     assert replica.services.scheduler.granted is None, "a grant is for one turn"
     return turn
@@ -64,7 +64,7 @@ def test_a_run_gets_more_slices_only_while_no_other_document_is_in_use(cluster, 
     monkeypatch.setattr(replica.cache.budget, "loads", dict.fromkeys(range(loads)))
     cluster.end_pause_after(2 * SLICES_ALONE - 1)
     turns = 0
-    while replica.cache.busy:
+    while replica.cache.unready.busy:
         apply(replica)
         turns += 1
     assert turns * slices == 2 * SLICES_ALONE
@@ -123,7 +123,7 @@ def test_everything_that_has_skipped_a_busy_document_catches_up_when_its_run_end
 @pytest.mark.parametrize("is_skipped", [False, True])
 def test_the_digest_restarts_after_a_run_that_has_skipped_commands(cluster, replica, is_skipped):
     origin = replica.digest.origin
-    replica.cache.busy[A].task.skipped = is_skipped
+    replica.cache.unready.busy[A].task.skipped = is_skipped
     cluster.holding = set()
     apply(replica)
     assert replica.digest.origin == (replica.applied if is_skipped else origin)
@@ -207,7 +207,7 @@ def test_a_load_gets_slices_only_from_its_replica_and_only_until_it_is_done(is_o
 
 
 def test_a_checkpoint_stays_due_when_the_rest_of_a_read_pauses(replica):
-    rest = replica.cache.busy[A]
+    rest = replica.cache.unready.busy[A]
     replica.fanout.paused_reads = SimpleNamespace(resume=lambda *_: True, finish=lambda *_: None)
     assert preemption.advance(replica, Mock(BusyRead, id=A, must_save=True), ReadyBuilder())
     assert rest.must_save

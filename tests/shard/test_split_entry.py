@@ -26,7 +26,7 @@ def parent(monkeypatch):
     staging = Mock(split=SPLIT, superseded=False, ready=True, copied=True, awaited=False)
     replica = Mock(id=1, replica=1, node="n1", leads=False, health=WELL, child=None, interval_changed=False, split_staging=None)
     replica.shard, replica.staging, replica.log = Shard(1, 10, 90, 1, ()), staging, {0: MEMBERS}
-    replica.cache = SimpleNamespace(interval=(10, 90))
+    replica.cache = Mock(interval=(10, 90))
     replica.stored = Mock(copied_through=7, clears=False, lacking=None, leaving=None, prepare=Mock(return_value=staging))
     replica.proposer.proposals.has_split = False
     replica.raft.configuration = MEMBERS
@@ -49,7 +49,7 @@ def test_the_child_continues_after_the_split_entry_with_the_same_term_and_voters
     _, _, state, snapshot, _, last, _ = parent.found_stored.call_args.args
     assert (state, snapshot, last) == (HardState(TERM, 0), SnapshotMeta(INDEX, TERM, MEMBERS, INDEX), INDEX + bool(lacking))
     assert (parent.shard, parent.interval_changed, parent.split_staging) == (Shard(1, 10, 50, 2, ()), True, None)
-    assert (parent.stored.narrow.call_args.args[:2], parent.cache.last_split) == (((10, 50), 2), "1:50:2:90")
+    assert (parent.stored.narrow.call_args.args[:2], parent.cache.note_split.call_args.args) == (((10, 50), 2), ("1:50:2:90",))
     assert (parent.staging.finish.called, parent.request_tracker.split_applied.call_args.kwargs) == (True, {"moved": leads})
 
 

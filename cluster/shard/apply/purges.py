@@ -75,7 +75,7 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
         cache.note_purged(replace(note, erased=without_spaces(markers, lambda space: cache.floor(space).deleted)), batch)
         return []
 
-    assert not cache.parked, "a parked document may lack a checkpoint, so replay would skip its creation"
+    assert not cache.unready.parked, "a parked document may lack a checkpoint, so replay would skip its creation"
     documents = [DocumentId(each.space, each.key) for each in entry.commands]
     cached = {document for document in documents if cache.peek(*document) is not None}  # the batch may hold rows of these
     blanks = [blank for document in documents if (blank := cache.purge(document, index, batch)) is not None]

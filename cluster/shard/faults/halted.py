@@ -100,8 +100,8 @@ def _lags_behind(replica: ShardReplica, document: DocumentId, index: LogIndex) -
 
     This happens if the document is parked before the entry, or if the replica halted while it was parked.
     """
-    assert document not in replica.cache.busy, "a paused command can be neither promised nor reported as applied"
-    parked = replica.cache.parked.get(document)
+    assert replica.cache.is_readable(document), "a paused command can be neither promised nor reported as applied"
+    parked = replica.cache.unready.parked.get(document)
     return replica.applied < index or (parked is not None and parked.next_index <= index)
 
 

@@ -42,7 +42,7 @@ def keys(cache: DocumentCache, space: str, after_key: str, limit: int) -> list[s
 
 def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
     """Return a document's failed commands, or None if it was never created."""
-    if (live := cache.peek_even_if_busy(*document)) is not None:
+    if (live := cache.peek_metadata(*document)) is not None:
         return live.failed if live.epoch else None
     body = cache.read_checkpoint(document)
     if body is None:
@@ -51,7 +51,7 @@ def record(cache: DocumentCache, document: DocumentId) -> FailedCommands | None:
 
 
 def _unsaved(cache: DocumentCache) -> list[DocumentId]:
-    return [live.id for live in cache.unsaved_or_busy() if live.failed]
+    return [live.id for live in cache.ahead_of_checkpoints() if live.failed]
 
 
 def _next_saved(cache: DocumentCache, after: bytes) -> DocumentId | None:
@@ -59,6 +59,6 @@ def _next_saved(cache: DocumentCache, after: bytes) -> DocumentId | None:
     while names := cache.list_failing(after, 1):
         after = names[0]
         document = document_of(after)
-        if document not in cache.unsaved and document not in cache.busy:
+        if document not in cache.unsaved and cache.is_readable(document):
             return document
     return None

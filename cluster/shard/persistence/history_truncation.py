@@ -69,7 +69,7 @@ class HistoryTruncator:
             return
 
         stored = self._cache.read_checkpoint(document)
-        if stored is None or decode_head(stored).frozen or document in self._cache.held or document in self._cache.busy:
+        if stored is None or decode_head(stored).frozen or self._cache.unready.is_occupied(document):
             return
 
         if unused:

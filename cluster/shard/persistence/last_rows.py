@@ -54,7 +54,7 @@ def drop_packed(cache: DocumentCache, history: HistoryStore, document: DocumentI
     those rows. Return whether the history was deleted. Raises StorageDamaged.
     """
     name = (document.space, document.key)
-    if not cache.owns(*name) or name in cache.held or cache.peek_even_if_busy(*name) is not None:
+    if not cache.owns(*name) or name in cache.unready.held or cache.peek_metadata(*name) is not None:
         return False
 
     first = history.first(document)

@@ -49,7 +49,7 @@ class SpaceScan(ABC):
                 self._is_at_end = True
                 return
             key, body = row
-            cache.check_idle((self._space, key))
+            cache.check_readable((self._space, key))
             self._read_bytes += self.row_cost + self.byte_cost * len(body)
             self.found |= self._wanted & self._examine(cache, DocumentId(self._space, key), body)
             self.after = key

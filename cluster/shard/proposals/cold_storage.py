@@ -93,7 +93,7 @@ class ColdStorageQueue(LeaderTask):
         self.commands += commands
         names = [(command.space, command.key) for command in commands]
         if commands[0].kind == CommandKind.SHELVE:
-            self._cache.offloading = self._cache.offloading | dict.fromkeys(names)
+            self._cache.begin_offload(names)
         else:
             self._coming.update(names)
 
@@ -124,8 +124,7 @@ class ColdStorageQueue(LeaderTask):
     def _forget(self, commands: list[LogCommand]) -> list[Name]:
         """Mark the documents of these commands as no longer in flight, and return them."""
         names = [(command.space, command.key) for command in commands]
-        for name in names:
-            self._cache.offloading.pop(name, None)
+        self._cache.end_offload(names)
         self._coming.difference_update(names)
         return names
 
@@ -139,8 +138,8 @@ class ColdStorageQueue(LeaderTask):
 
     def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Remove and return all operations, because this replica is no longer the leader or may not serve."""
-        self._cache.offloading = {}
-        self._cache.wanted = {}
+        self._cache.end_offload(self._cache.offloading)
+        self._cache.take_wanted()
         return self._waiting.release_all()
 
 
@@ -162,13 +161,13 @@ def await_reloads(replica: ShardReplica, cold: list[Waiting], turn: ReadyBuilder
 
 
 def is_used(replica: ShardReplica, name: Name, since_ms: float) -> bool:
-    """Whether a document is watched, subscribed to or held, awaits a job or an upgrade, or was used after `since_ms`."""
+    """Whether a document is watched, subscribed to or occupied, awaits a job or an upgrade, or was used after `since_ms`."""
     cache = replica.cache
-    live = replica.cache.peek_even_if_busy(*name)
-    if live is not None and (live.touched_ms > since_ms or live.first_unsaved or name in cache.busy):
+    live = replica.cache.peek_metadata(*name)
+    if live is not None and (live.touched_ms > since_ms or live.first_unsaved):
         return True
     totals = replica.reader.totals
     if totals is not None and totals.awaits_upgrade(*name):
         return True
     clearances = replica.proposer.proposals.clearances
-    return name in cache.held or replica.fanout.shows(name) or (clearances is not None and name in clearances.jobs)
+    return cache.unready.is_occupied(name) or replica.fanout.shows(name) or (clearances is not None and name in clearances.jobs)

@@ -399,7 +399,7 @@ class Connections(LeaderTask):
     def _disconnect(self, key: Key, now_ms: float) -> list[Job]:
         """Return a list with the disconnect command for a connection, or an empty list if none is needed."""
         live = self._find(key[:2])
-        if live is None or key[:2] in self._cache.held:
+        if live is None or key[:2] in self._cache.unready.held:
             if not self._damage.unreadable:
                 self._look_later(key, now_ms)
             return []

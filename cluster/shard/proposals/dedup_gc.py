@@ -110,13 +110,13 @@ class DedupGC:
         for name, crowded in list(self._crowded.items()):
             if crowded.missing or crowded.due_ms > now_ms or self._asked >= ASKED_MAX:
                 continue
-            if name in self._cache.busy:
+            if not self._cache.is_readable(name):
                 crowded.due_ms = now_ms + LATER_MS
                 continue
             live = self._cache.peek(*name)
             if live is None or live.heard is None or not _remembers(live, KEEPS):
                 del self._crowded[name]  # its next use checks the table's size again
-            elif name in self._cache.held:
+            elif name in self._cache.unready.held:
                 crowded.due_ms = now_ms + LATER_MS
             elif crowded.concluded:
                 payload = msgspec.json.encode(ForgetOrder(tuple(crowded.concluded)))

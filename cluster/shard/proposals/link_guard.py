@@ -178,7 +178,7 @@ class LinkGuard(LeaderTask):
         if name[1].startswith(SHARED):
             self._leader_tasks.get(Links).share(name)
             return
-        if name in self._cache.busy:
+        if not self._cache.is_readable(name):
             return  # the tasks are notified when its run ends
 
         self._absent.add(name)
@@ -194,7 +194,7 @@ class LinkGuard(LeaderTask):
 
     def _notify(self, name: Name, turn: ReadyBuilder) -> None:
         freshness = self._freshness
-        live = self._cache.peek_even_if_busy(*name)
+        live = self._cache.peek_metadata(*name)
         program = live.program if live is not None and live.alive else None
         if program is not None and freshness.has_unusable_value(name, program.link_uses.watch):
             self._fanout.end_viewers(name, stale_link(), turn, lost=True)
@@ -211,7 +211,7 @@ class LinkGuard(LeaderTask):
             return
 
         if key in counted.followed:
-            is_unlinked = name in self._absent or (live is not None and name not in self._cache.busy and not has_links(live))
+            is_unlinked = name in self._absent or (live is not None and self._cache.is_readable(name) and not has_links(live))
             if name in self._unloaded:
                 counted.followed[key] = Freshness.STALE
             elif is_unlinked and not freshness.follows(name):

@@ -103,7 +103,7 @@ class PendingWorkScanner:
         """Read the next batch of names."""
         if self._cursor is None:
             self._cursor = b""
-            self._names = [*self._cache.busy, *self._first()]
+            self._names = [*self._cache.unreadable_names(), *self._first()]
             if self._names:
                 return
 

@@ -170,9 +170,9 @@ def _has_erased_tombstone(cache: DocumentCache, space: str, key: str, body: byte
 
 def export_document(cache: DocumentCache, space: str, key: str, body: bytes, *, retires: bool) -> ExportedDocument | None:
     """Return a document's current state, or None if there is nothing to export. `body` is its checkpoint, maybe stale."""
-    if (space, key) in cache.held:
+    if (space, key) in cache.unready.held:
         return ExportedDocument(key, problem="it is parked, or its replicas are being compared; see `moot status`")
-    cache.check_idle((space, key))
+    cache.check_readable((space, key))
     current = cache.peek_with_stubs(space, key) or (decode_record(body) if body else None)
     if current is None or not current.epoch:
         return None
@@ -202,7 +202,7 @@ def status_page_of(cache: DocumentCache, space: str, rows: list[tuple[str, bytes
 
 def full_status_of(cache: DocumentCache, history: HistoryStore, document: DocumentId, body: bytes) -> KeyStatus:
     """Return all that is known about a key. `body` is its checkpoint, maybe stale. Raises StorageDamaged or Unavailable."""
-    if document in cache.held:
+    if document in cache.unready.held:
         raise held_error()
     current = cache.peek_with_stubs(*document) or (decode_record(body) if body else None)
     status = _status_of(document.key, current)

@@ -33,7 +33,7 @@ def copy_from_a_source_that_is_being_read(value, index):
     checker.entry_committed([Stub(space=SPACE, key=each.key, kind=CommandKind.CREATE) for each in (SOURCE, HOLDER)])
     holder = mirror(HOLDER, 1, b"0", {".shown/source": Stub(epoch=1, index=index, value=value)})
     reads = PausedReads()
-    reads.replica = Stub(health=Stub(cause=""), cache=Stub(busy={SOURCE}, peek=lambda *name: holder))
+    reads.replica = Stub(health=Stub(cause=""), cache=Stub(unready=Stub(busy={SOURCE}), peek=lambda *name: holder))
 
     with pausing(world):
         reads.run(mirror(SOURCE, 5, b"7", {}), None, lambda: None)
@@ -57,8 +57,10 @@ def compare_entry_with_older_checkpoint(busy=None, parked=None):
     cache = Stub(
         owns=lambda *name: True,
         unsaved={},
-        busy={} if busy is None else {SOURCE: Stub(lacked=busy, live=Stub(first_unsaved=0))},
-        parked={} if parked is None else {SOURCE: Stub(next_index=parked)},
+        unready=Stub(
+            busy={} if busy is None else {SOURCE: Stub(lacked=busy, live=Stub(first_unsaved=0))},
+            parked={} if parked is None else {SOURCE: Stub(next_index=parked)},
+        ),
         generation=0,
     )
     replica = Stub(id=1, applied=12, health=Stub(may_apply=True), cache=cache)

@@ -31,7 +31,7 @@ def read_old_view(running: str, compiled: str) -> None:
     programs, unborn = SimpleNamespace(compilations=known), SimpleNamespace(alive=False, epoch=0)
     replica = SimpleNamespace(
         services=SimpleNamespace(programs=programs),
-        cache=SimpleNamespace(owns=lambda *name: True, get=lambda *name: unborn, busy={}),
+        cache=SimpleNamespace(owns=lambda *name: True, get=lambda *name: unborn, unready=SimpleNamespace(busy={})),
         raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
     )
     shared = {"programs": programs, "metadata": SimpleNamespace(find_space=lambda name: None)}

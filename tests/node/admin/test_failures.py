@@ -29,8 +29,8 @@ def cache_with(indexed, unsaved):
     return SimpleNamespace(
         list_failing=lambda after, limit: [name for name in names if name > after][:limit],
         unsaved={live.id: live for live in changed},
-        busy={},
-        unsaved_or_busy=lambda: changed,
+        is_readable=lambda name: True,
+        ahead_of_checkpoints=lambda: changed,
     )
 
 

@@ -177,7 +177,11 @@ def test_an_export_is_retried_until_a_paused_command_has_finished():
     cluster = PausingCluster(nodes=1)
     client, _ = cluster.pause()
     failure = failure_of(client.call(Kind.EXPORT, "", "", b""))
-    assert (failure.reason, failure.retryable, A in replica_of(cluster.leader).cache.busy) == ("UNAVAILABLE", True, True)
+    assert (failure.reason, failure.retryable, A in replica_of(cluster.leader).cache.unready.busy) == (
+        "UNAVAILABLE",
+        True,
+        True,
+    )
 
     cluster.finish()
     documents = msgspec.json.decode(client.call(Kind.EXPORT, "", "", b"").payload)["documents"]
@@ -187,7 +191,7 @@ def test_an_export_is_retried_until_a_paused_command_has_finished():
 def test_the_time_of_other_threads_is_charged_to_the_sender():
     cluster = PausingCluster(nodes=1)
     client, paused = cluster.pause()
-    replica_of(cluster.leader).cache.busy[A].fiber.threads_ms = 500.0
+    replica_of(cluster.leader).cache.unready.busy[A].fiber.threads_ms = 500.0
     cluster.holding = set()
     client.reply_to(paused)
     shares = cluster.leader.core.context.scheduler.shares

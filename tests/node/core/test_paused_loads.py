@@ -158,9 +158,9 @@ def test_a_load_ends_when_its_checkpoint_stops_being_current(monkeypatch, replac
     cluster = LoadingCluster(monkeypatch, nodes=1)
     cache = cluster.unload(cluster.leader, A)
     cluster.request(cache, A)
-    stale = cache.loads[A].live
+    stale = cache.unready.loads[A].live
     replace(cache)
-    assert (cache.loads, cache.budget.loads, FIBERS.paused, cache.reads.is_blocked(A)) == ({}, {}, {}, False)
+    assert (cache.unready.loads, cache.budget.loads, FIBERS.paused, cache.reads.is_blocked(A)) == ({}, {}, {}, False)
     assert stale not in cache.documents.values()
 
 
@@ -173,7 +173,7 @@ def test_loads_beyond_the_limits_wait_for_their_turn(monkeypatch, limit):
     assert cluster.started == ["a"]
 
     cluster.holding = []
-    cluster.world.run_until(lambda: not cache.loads)
+    cluster.world.run_until(lambda: not cache.unready.loads)
     assert cluster.started == ["a", "b"]
 
 
@@ -188,7 +188,7 @@ def test_a_checkpoint_that_cannot_be_loaded_marks_the_replica_as_damaged(monkeyp
     monkeypatch.setattr(TallyProgram, "load", load)
     cluster.add("a", 2)
     cluster.world.run_until(lambda: replica_of(follower).health.damaged)
-    assert (replica_of(follower).health.damaged, cache.loads) == ("rotten", {})
+    assert (replica_of(follower).health.damaged, cache.unready.loads) == ("rotten", {})
 
 
 def test_nothing_waits_for_a_load_without_preemption(monkeypatch):
@@ -204,7 +204,7 @@ def test_eviction_stays_sliced_although_a_loaded_document_overruns_the_budget(mo
     cluster.request(cache, A)
     cluster.holding = []
     cache.budget.overrun_bytes = cache.budget.used_bytes
-    assert any(loads.advance(cache, cache.loads[A], 0.0) for _ in range(2))
+    assert any(loads.advance(cache, cache.unready.loads[A], 0.0) for _ in range(2))
     assert not slicing.is_memory_short(cache, cache.get(*B))
     cache.budget.used_bytes += 1
     assert slicing.is_memory_short(cache, cache.get(*B))

@@ -112,7 +112,7 @@ class Books:
         self.holding = function
         number = submit()
         self.world.run(100)
-        assert isinstance(replica_of(node or self.leader).cache.busy[A], BusyRead)
+        assert isinstance(replica_of(node or self.leader).cache.unready.busy[A], BusyRead)
         return number
 
     def finish(self):
@@ -184,11 +184,11 @@ def test_a_queue_of_reads_that_pause_neither_starves_a_command_nor_stops_apply(m
         books = Books(monkeypatch, nodes=3)
         client = books.client()
         reads = [client.submit(Kind.READ, "a", space=SPACE, principal=f"user{number}@acme") for number in range(6)]
-        books.world.run_until(lambda: A in books.replica.cache.busy)
+        books.world.run_until(lambda: A in books.replica.cache.unready.busy)
         write = client.submit(Kind.SEND, "a", "add", {"cents": 5}, space=SPACE)
 
         def is_answered():
-            assert not any(busy.blocks_apply for busy in books.replica.cache.busy.values())
+            assert not any(busy.blocks_apply for busy in books.replica.cache.unready.busy.values())
             return write in client.replies
 
         books.world.run_until(is_answered)
@@ -307,7 +307,7 @@ def test_saving_all_checkpoints_finishes_a_read_and_lets_no_other_pause(monkeypa
         watch = books.hold("admits", lambda: client.submit(Kind.WATCH, "a", space=SPACE))
         books.holding = False
         books.leader.core.replica_set.save_records(SHARD)
-        assert (books.replica.cache.busy, books.replica.cache.oldest_unsaved()) == ({}, None)
+        assert (books.replica.cache.unready.busy, books.replica.cache.oldest_unsaved()) == ({}, None)
         assert client.reply_to(watch).failure is None
 
 
@@ -315,7 +315,7 @@ def test_the_whole_time_of_a_paused_read_is_recorded_and_an_exhausted_budget_bac
     books = Books(monkeypatch)
     client = books.client()
     read = books.hold("_show", lambda: client.submit(Kind.READ, "a", space=SPACE))
-    busy, reads = books.replica.cache.busy[A], books.replica.cache.reads
+    busy, reads = books.replica.cache.unready.busy[A], books.replica.cache.reads
     busy.spent_ms, busy.exhausted = 3 * EXPENSIVE_MS, True
     books.holding = False
     assert client.reply_to(read).failure is None

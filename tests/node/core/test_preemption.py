@@ -183,7 +183,7 @@ def test_a_follower_finishes_a_paused_command_before_it_answers_the_leaders_quer
     names = {node.name for node in cluster.world.others()}
     cluster.failing = names if follower_fails else {cluster.leader.name}
     cluster.holding.remove(cluster.leader.name)
-    cluster.world.run_until(lambda: A in replica_of(cluster.leader).cache.parked)
+    cluster.world.run_until(lambda: A in replica_of(cluster.leader).cache.unready.parked)
     cluster.failing.discard(cluster.leader.name)
     cluster.end_pause_after(2_000)
 
@@ -198,7 +198,7 @@ def test_saving_all_checkpoints_finishes_the_run_and_responds():
     cluster.end_pause_after(5)
     cluster.leader.core.replica_set.save_records(SHARD)
     cache = replica_of(cluster.leader).cache
-    assert (cache.busy, cache.oldest_unsaved()) == ({}, None)
+    assert (cache.unready.busy, cache.oldest_unsaved()) == ({}, None)
     assert client.reply_to(paused).index == 2
 
 
@@ -251,7 +251,7 @@ def test_the_log_budget_truncates_what_it_can_instead_of_waiting_for_a_run():
     cluster.add("a", 1)
     cluster.pause()
     assert replica.compactor.shrink_log(replica.applied, cluster.leader.clock_ms, cluster.leader.core.context.turn)
-    assert (replica.log.snapshot.index, replica.cache.busy[A].must_save) == (kept - 1, True)
+    assert (replica.log.snapshot.index, replica.cache.unready.busy[A].must_save) == (kept - 1, True)
 
 
 def test_busy_documents_get_half_of_the_cache_unless_there_is_only_one():
@@ -265,7 +265,7 @@ def test_busy_documents_get_half_of_the_cache_unless_there_is_only_one():
         assert cache.unready.may_pause(b) == expected
 
     cluster.holding = set()
-    cluster.world.run_until(lambda: not cache.busy)
+    cluster.world.run_until(lambda: not cache.unready.busy)
     cache.budget.bytes_max = 1
     assert cache.unready.may_pause(b)
 

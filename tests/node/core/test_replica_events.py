@@ -11,7 +11,7 @@ from tests.shard.stand_ins import with_real
 
 FOLLOWER = {
     **dict.fromkeys(
-        ["interval_changed", "at_rest", "resting", "leads", "needs_step", "snapshots_wanted", "cache.parked"], False
+        ["interval_changed", "at_rest", "resting", "leads", "needs_step", "snapshots_wanted", "cache.unready.parked"], False
     ),
     **dict.fromkeys(["health.no_room", "health.failed", "health.log_lost", "health.damaged", "stored.damaged"], ""),
     "split_staging": None,
@@ -59,7 +59,7 @@ STATES = {
     "staging a split": ({"split_staging": 1}, {"splits.look_at"}),
     "handing over a range": ({"stored.leaving": 1}, {"splits.look_at"}),
     "failed in a split": ({"split_staging": 1, "health.failed": "bug"}, set()),
-    "parked command": ({"cache.parked": True}, {"aborts.look_at"}),
+    "parked command": ({"cache.unready.parked": True}, {"aborts.look_at"}),
     "unfit follower": (DAMAGED | {"health.may_lead": False, "may_campaign": False}, set()),
     "halted leader": (UNFIT, {"halts.advance"}),
     "damaged leader": (UNFIT | DAMAGED, {"halts.advance", "lost_logs.give_up_if_blocking"}),

@@ -82,7 +82,7 @@ class Slow(Disk):
 
     def finish(self, key):
         with self.turn() as turn:
-            assert [self.applier.resume(self.cache.busy[name(key)], turn, 1) for _ in range(2)] == [False, True]
+            assert [self.applier.resume(self.cache.unready.busy[name(key)], turn, 1) for _ in range(2)] == [False, True]
         return turn.replies.get(STREAM, [])
 
 
@@ -97,7 +97,7 @@ def test_a_paused_entry_has_the_replies_history_checkpoints_and_digest_of_one_th
         assert [busy.id.key for busy in shard.applier.paused] == (["a", "c"] if shard.applier.pauses else [])
         shard.change("b")
         assert not shard.applier.paused
-        for _, key in reversed(shard.cache.busy):
+        for _, key in reversed(shard.cache.unready.busy):
             replies += shard.finish(key)
         shard.save_all()
         replies.sort(key=lambda reply: reply.id)
@@ -111,7 +111,7 @@ def test_the_digest_includes_an_entry_whose_only_command_has_paused():
     paused = Slow()
     for shard in plain, paused:
         shard.start(shard.slow("a"))
-    assert not plain.cache.busy
+    assert not plain.cache.unready.busy
     paused.finish("a")
     assert paused.applier.digest.total == plain.applier.digest.total
 
@@ -123,7 +123,7 @@ def test_the_digest_includes_an_entry_whose_only_command_has_paused():
 def test_no_command_pauses_in_an_old_entry_or_beside_one_that_must_not_run(options):
     shard = Slow()
     replies = shard.start(shard.slow("a"), shard.add("b", 1), **options)
-    assert (replies[0].id, replies[0].failure, len(shard.cache.busy)) == (0, None, 0)
+    assert (replies[0].id, replies[0].failure, len(shard.cache.unready.busy)) == (0, None, 0)
 
 
 def test_a_paused_command_is_charged_and_traced_for_its_own_slices():
@@ -195,7 +195,12 @@ def test_a_fault_after_a_pause_discards_the_cache_and_the_other_runs(error):
     shard.errors.append(error("a fault"))
     with pytest.raises(error):
         shard.finish("a")
-    assert (shard.applier.within_entry, len(shard.cache), len(shard.cache.busy), shard.list_unsaved()) == (True, 0, 0, [])
+    assert (shard.applier.within_entry, len(shard.cache), len(shard.cache.unready.busy), shard.list_unsaved()) == (
+        True,
+        0,
+        0,
+        [],
+    )
 
 
 def test_a_fault_while_saving_takes_the_rows_of_the_entry_out_of_the_batch(monkeypatch):
@@ -237,7 +242,7 @@ def test_a_busy_document_holds_the_log_and_can_be_neither_copied_nor_replaced_no
     body = shard.live("a").record()
     for key in "ab":
         shard.start(shard.slow(key))
-    assert shard.cache.oldest_lacked == 2
+    assert shard.cache.unready.oldest_lacked() == 2
 
     class Scan(SpaceScan):
         def _examine(self, cache, document, body):
@@ -264,7 +269,7 @@ def test_a_busy_document_must_be_saved_only_if_it_lacks_a_wanted_entry(save, thr
     shard = Slow()
     shard.start(shard.slow("a"))
     save(shard.cache, through)
-    assert shard.cache.busy[name("a")].must_save == must_save
+    assert shard.cache.unready.busy[name("a")].must_save == must_save
 
 
 def test_a_pause_interrupts_a_sliced_checkpoint_which_stays_due():
@@ -272,7 +277,7 @@ def test_a_pause_interrupts_a_sliced_checkpoint_which_stays_due():
     shard.change("a")
     shard.cache.slicing = {name("a"): shard.live("a")}
     shard.start(shard.slow("a"), shard.add("b", 1))
-    assert (shard.cache.busy[name("a")].must_save, len(shard.cache.slicing)) == (True, 0)
+    assert (shard.cache.unready.busy[name("a")].must_save, len(shard.cache.slicing)) == (True, 0)
     shard.finish("a")
     assert shard.list_unsaved() == ["a", "b"]
 

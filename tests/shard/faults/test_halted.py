@@ -33,8 +33,8 @@ def build_replica(applied=4, parked_at=0, saved=None, row=None, voters=(1, 2, 3)
     record = None if saved is None else Stub(applied_through=saved, epoch=fields.pop("epoch", 1))
     replica = Mock(**{"replica": 1, "applied": applied, "next_index": applied + 1, "health": WELL, "amnesia": None, **fields})
     replica.raft = Stub(applied_index=fields.get("handed", applied), configuration=Configuration(voters, recovered=forks))
-    replica.cache.parked = {DOCUMENT: Stub(next_index=parked_at)} if parked_at else {}
-    replica.cache.busy = {}
+    replica.cache.unready.parked = {DOCUMENT: Stub(next_index=parked_at)} if parked_at else {}
+    replica.cache.unready.busy = {}
     replica.cache.owns = lambda *name: owns
     replica.cache.record = replica.cache.read_checkpoint = lambda document: record
     replica.stored.history.last = lambda document: row and Stub(body=row)

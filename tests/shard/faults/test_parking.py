@@ -29,7 +29,7 @@ class Shard:
         self.applier = Stub(apply=self.apply, only_for=lambda live, repeats: self.applier)
         self.replica = replica = Mock(leads=True, applied=6)
         replica.raft = Stub(commit_index=7, entries=self.read, configuration_at=self.find_configuration)
-        replica.cache.parked = parked = {DOCUMENT: self.parked}
+        replica.cache.unready.parked = parked = {DOCUMENT: self.parked}
         replica.cache.park = lambda each: parked.update({each.id: each})
         replica.cache.unpark = lambda each: parked.pop(each.id)
         replica.isolations.find = lambda *at: "an abort" if self.aborted and at == (*COMMAND, 7) else None
@@ -66,7 +66,7 @@ def test_a_document_waits_before_its_command_and_has_higher_limits_only_for_a_re
     replica = shard.replica
     replica.leads = leads
     assert shard.catch_up() == {2: 0, 3: 0}, "these commands have finished before, so they have no limit"
-    assert (shard.has_work, shard.catch_up(), list(replica.cache.parked)) == (False, {}, [DOCUMENT])
+    assert (shard.has_work, shard.catch_up(), list(replica.cache.unready.parked)) == (False, {}, [DOCUMENT])
 
     shard.aborted = aborted
     if retried:
@@ -75,7 +75,7 @@ def test_a_document_waits_before_its_command_and_has_higher_limits_only_for_a_re
 
     assert shard.has_work
     assert shard.catch_up() == {4: usual if aborted else RETRY_PATIENCE, 5: usual, 6: usual}
-    assert not replica.cache.parked
+    assert not replica.cache.unready.parked
     replica.cache.load_parked.assert_called_once()
     replica.leader_tasks.on_applied.assert_called_once_with(shard.parked.live, shard.turn)
     replica.retry_apply.assert_called_once()
@@ -92,9 +92,9 @@ def test_an_expired_slice_applies_one_entry_and_the_last_one_unparks_the_documen
 
     shard.aborted = True
     for index in range(3, 7):
-        assert shard.replica.cache.parked
+        assert shard.replica.cache.unready.parked
         assert list(shard.catch_up(expired=True)) == [index]
-    assert not shard.replica.cache.parked
+    assert not shard.replica.cache.unready.parked
 
 
 @pytest.mark.parametrize(("fork", "loaded_in", "raised"), [(1, 1, [1]), (2, 0, [2]), (9, 0, [])])
@@ -123,6 +123,6 @@ def test_another_interruption_parks_the_document_again_and_ends_its_watches(shar
 
     assert max(shard.catch_up()) == command.entry
 
-    again = shard.replica.cache.parked[DOCUMENT]
+    again = shard.replica.cache.unready.parked[DOCUMENT]
     assert (again.command, again.next_index, again.waits, again.retried) == (command, command.entry, True, counts_as_retried)
     assert shard.replica.fanout.end_document.call_args.args[0] == DOCUMENT

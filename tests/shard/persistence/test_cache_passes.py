@@ -131,7 +131,15 @@ def test_a_split_removes_the_moved_documents_from_every_list():
         cache.want(name(key))
 
     cache.narrow((HASHES[1], HASHES[3]))
-    for listing in cache.documents, cache.unsaved, cache.fresh, cache.touched, cache.held, cache.wanted, cache.doubts.documents:
+    for listing in (
+        cache.documents,
+        cache.unsaved,
+        cache.fresh,
+        cache.touched,
+        cache.unready.held,
+        cache.wanted,
+        cache.unready.doubts.documents,
+    ):
         assert set(listing) == set(map(name, KEYS[1:3]))
     assert cache.size_bytes == sum(live.weighed_bytes for live in cache.living())
     with pytest.raises(StaleRoute):

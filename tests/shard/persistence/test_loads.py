@@ -24,7 +24,7 @@ def disk(monkeypatch):
 
 def test_loads_take_turns_and_each_wakes_its_shard_when_it_ends(disk):
     cache = disk.cache
-    first, second = cache.loads.values()
+    first, second = cache.unready.loads.values()
     assert [loads.advance(cache, load, 0.0) for load in (second, first)] == [False, False]
     assert (loads.next_load(cache.budget), cache.reads.scheduler.notified) == (second, {})
     assert loads.advance(cache, second, 0.0)
@@ -46,7 +46,7 @@ def test_another_load_starts_unless_a_limit_on_memory_is_exceeded(overrun, exces
 
 
 def test_only_the_documents_of_an_entry_that_waits_for_a_load_are_reserved(disk):
-    disk.cache.loads[name("a")].entry = [name("a"), name("c")]
+    disk.cache.unready.loads[name("a")].entry = [name("a"), name("c")]
     assert [disk.cache.unready.is_reserved(disk.live(key), 5_000.0) for key in "cd"] == [True, False]
 
 
@@ -54,8 +54,8 @@ def test_a_load_whose_checkpoint_has_disappeared_is_dropped_as_damage(disk):
     with disk.batch() as batch:
         disk.records.delete(batch, 0, name("a"))
     with pytest.raises(StorageDamaged, match="has disappeared"):
-        loads.advance(disk.cache, disk.cache.loads[name("a")], 0.0)
-    assert list(disk.cache.loads) == [name("b")]
+        loads.advance(disk.cache, disk.cache.unready.loads[name("a")], 0.0)
+    assert list(disk.cache.unready.loads) == [name("b")]
 
 
 def test_a_checkpoint_that_breaks_an_invariant_is_damage():

@@ -131,7 +131,7 @@ def test_a_parked_document_holds_the_log_and_returns_from_its_checkpoint(is_doub
     assert (disk.list_unsaved(), cache.oldest_unsaved(), cache.size_bytes) == (["b"], 2, disk.live("b").weighed_bytes)
     with disk.batch() as batch:
         assert [cache.save_some(through, batch) for through in (1, 2, 3)] == [True, False, False]
-    assert (cache.oldest_unsaved(), list(cache.held)) == (2, [name("a")])
+    assert (cache.oldest_unsaved(), list(cache.unready.held)) == (2, [name("a")])
     with pytest.raises(DocumentParked):
         disk.live("a")
 
@@ -140,7 +140,7 @@ def test_a_parked_document_holds_the_log_and_returns_from_its_checkpoint(is_doub
     assert cache.peek_with_stubs("tally", "a") is parked.live
     cache.unpark(parked)
     assert (disk.live("a") is parked.live, parked.live.index, cache.oldest_unsaved()) == (True, 1, None)
-    assert bool(cache.held) == is_doubted
+    assert bool(cache.unready.held) == is_doubted
 
 
 def test_a_checkpoint_is_due_exactly_when_the_commands_reach_the_minimum_and_its_own_size(monkeypatch):

@@ -13,7 +13,7 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.slice_budget import SliceBudget
 from cluster.shard.storage.keys import checkpoint_name, due_name, due_of
-from tests.shard.unready import make_unready
+from tests.shard.unready import FakeCache
 
 ONE, TWO, THREE = [(NodeId("n1"), number) for number in (1, 2, 3)]
 """The streams of three clients."""
@@ -23,7 +23,7 @@ def unfiltered(space, program):
     """A `FilterOf` for sources that hide nothing."""
 
 
-class Documents:
+class Documents(FakeCache):
     """A stand-in for `DocumentCache`. Its on-disk indexes cover only the saved documents.
 
     errors: what loading a document raises. Under the key `index`, what reading an index raises.
@@ -56,12 +56,11 @@ class Documents:
     def peek(self, *name):
         return None if name in self.evicted else self.all.get(name)
 
-    peek_even_if_busy = peek
+    peek_metadata = peek
+    take_wanted = DocumentCache.take_wanted
+    begin_offload = DocumentCache.begin_offload
+    end_offload = DocumentCache.end_offload
     withdraw_verdict = DocumentCache.withdraw_verdict
-
-    @property
-    def unready(self):
-        return make_unready(held=self.held, busy=self.busy)
 
     def find(self, *name):
         if name in self.errors:

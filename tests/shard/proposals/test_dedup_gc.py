@@ -19,12 +19,11 @@ from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.proposals import dedup_gc
 from cluster.shard.proposals.dedup_gc import DedupGC
+from tests.shard.unready import FakeCache
 
 
-class Bank:
+class Bank(FakeCache):
     """Documents that remember as many senders as they can. The shards of these are asked, and answer when the test says so."""
-
-    held = busy = ()
 
     def __init__(self, *keys: str, senders: int = 4) -> None:
         self.asked: dict[str, Any] = {}

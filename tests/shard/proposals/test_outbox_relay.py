@@ -22,17 +22,17 @@ from cluster.shard.persistence.slice_budget import BYTES_MAX, SliceBudget
 from cluster.shard.proposals import outbox_relay, pending_work
 from cluster.shard.proposals.outbox_relay import LATER_MS, PAUSE_MS_MAX, OutboxRelay
 from cluster.shard.storage.keys import checkpoint_name
+from tests.shard.unready import FakeCache
 
 AWAY = failure_of(Unavailable("nobody leads"))
 
 
-class Purses:
+class Purses(FakeCache):
     """A shard with purses that are not in memory. Each has sent something to the bank of its name."""
 
     def __init__(self, *keys: str, frozen: str = "") -> None:
         self.unsaved: dict[tuple[str, str], Any] = {}
         self.held: dict[tuple[str, str], None] = {}
-        self.busy = ()
         self.interval, self.lineage = (0, 1), UNFORKED
         self.without_code: set[str] = set()
         self.stored = {key: self.purse(key, frozen) for key in keys}
@@ -52,7 +52,7 @@ class Purses:
     def peek(self, space: str, key: str) -> Any:
         return self.memory.get(key)
 
-    peek_even_if_busy = peek
+    peek_metadata = peek
 
     def find(self, space: str, key: str) -> Any:
         if key in self.without_code:

@@ -48,7 +48,7 @@ class Reads:
 
     def pause(self):
         assert self.run() is None
-        return self.replica.cache.busy[self.live.id]
+        return self.replica.cache.unready.busy[self.live.id]
 
     def finish(self, busy, calls=0):
         """End a paused read, and return the results of a task that repeats it this many times."""
@@ -84,7 +84,7 @@ def test_every_slice_of_a_read_is_charged_and_every_pause_counted(reads, exhaust
     monkeypatch.setattr(type(work), "read", lambda work, began_s, *reader: charged.append((began_s, *reader)))
     with pytest.raises(ReadPaused):
         reads.paused.run(reads.live, ANN, exhaust)
-    busy = reads.replica.cache.busy[reads.live.id]
+    busy = reads.replica.cache.unready.busy[reads.live.id]
     assert [reads.paused.resume(busy, 1) for _ in range(3)] == [False, False, True]
     assert (busy.spent_ms, busy.exhausted, work.pauses) == (6, bool(exhaustions), 2)
     assert charged == [(began_s, busy.id, "ann@acme") for began_s in (1.0, 1.002, 1.004)]

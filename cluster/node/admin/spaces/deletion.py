@@ -74,5 +74,5 @@ async def find_purged_as_leader(context: AdminContext, request: FindPurgedReques
         return FindPurgedResponse()
     if request.space in context.core.metadata.deleted:
         return FindPurgedResponse(purged=True)
-    used = [*[live.id for live in replica.cache.living()], *replica.cache.busy]
+    used = [*[live.id for live in replica.cache.living()], *replica.cache.unreadable_names()]
     return FindPurgedResponse(unused=all(space != request.space for space, _ in used))

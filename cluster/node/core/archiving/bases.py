@@ -127,7 +127,7 @@ class Base:
         """Whether the checkpoints read so far are still valid for the shard."""
         replica = self.replica
         leads = replica.serves and replica.raft.term == self.led_term
-        return leads and not replica.cache.doubts.documents and replica.cache.interval == self.interval
+        return leads and not replica.cache.unready.doubts.documents and replica.cache.interval == self.interval
 
     @property
     def is_ahead(self) -> bool:
@@ -268,7 +268,7 @@ class BaseWriter:
             point = replica.applied
             if replica.request_tracker.led_term != raft.term:
                 continue  # it is catching up, and is examined again afterwards
-            if replica.cache.doubts.documents or replica.cache.parked or _may_offload_into_lost_pack(replica):
+            if replica.cache.unready.doubts.documents or replica.cache.unready.parked or _may_offload_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
             self._number += 1
@@ -290,7 +290,7 @@ class BaseWriter:
     def _save(self, base: Base, now_ms: float) -> None:
         """Save the next checkpoints that are behind the point. They are readable in the next turn."""
         base.saved = base.replica.save_some(base.name.point, self._context.turn)
-        if not base.saved and base.replica.cache.oldest_missed <= base.name.point:  # a run is paused
+        if not base.saved and base.replica.cache.unready.oldest_missed <= base.name.point:  # a run is paused
             self._due_ms = now_ms + LOOK_AT_REPLICA_MS
         else:
             self._advance()

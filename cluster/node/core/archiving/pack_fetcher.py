@@ -71,11 +71,10 @@ class PackFetcher:
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Start loading the cold documents that operations on this shard are waiting for."""
-        names = replica.cache.wanted
-        replica.cache.wanted = {}
+        names = replica.cache.take_wanted()
         cold_storage = replica.leader_tasks.find(ColdStorageQueue)
         if not replica.serves or not replica.health.may_propose:
-            self._fail(replica, list(names), _not_served())
+            self._fail(replica, names, _not_served())
             return
 
         for name in names:
@@ -83,7 +82,7 @@ class PackFetcher:
                 continue
             live = None
             try:
-                if name not in replica.cache.busy:
+                if replica.cache.is_readable(name):
                     live = replica.cache.find_even_if_cold(*name)
             except ClusterError as error:
                 self._fail(replica, [name], error)

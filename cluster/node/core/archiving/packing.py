@@ -80,7 +80,7 @@ class _Search:
         """Whether this node can still offload these documents."""
         replica = self.replica
         leads = replica.serves and replica.health.may_propose and replica.request_tracker.led_term == self.led_term
-        return leads and not replica.cache.doubts.documents and replica.cache.interval == self.interval
+        return leads and not replica.cache.unready.doubts.documents and replica.cache.interval == self.interval
 
 
 class Packer:
@@ -184,7 +184,7 @@ class Packer:
             or replica.archive is None
             or term is None
             or not replica.serves
-            or replica.cache.doubts.documents
+            or replica.cache.unready.doubts.documents
         ):
             return None
 

@@ -112,8 +112,8 @@ class FollowerComparer:
 
 
 def _can_answer(replica: ShardReplica, question: DivergenceQuery) -> bool:
-    """Return whether a replica has applied the entries that a query covers, and none of the query's documents is busy."""
-    busy = replica.cache.unready.busy
+    """Return whether a replica has applied the entries that a query covers, and can read the query's documents."""
+    is_readable = replica.cache.is_readable
     if isinstance(question, CompareRequest):
-        return question.applied <= replica.finished and not any((mark.space, mark.key) in busy for mark in question.marks)
-    return question.settled <= replica.finished and (question.space, question.key) not in busy
+        return question.applied <= replica.finished and all(is_readable((mark.space, mark.key)) for mark in question.marks)
+    return question.settled <= replica.finished and is_readable((question.space, question.key))

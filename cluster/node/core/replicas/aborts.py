@@ -68,13 +68,13 @@ class Aborts:
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Query the peers about the commands of a replica's parked documents, and act on the replies so far."""
         known = self.inquiries.pop(replica.id, {})
-        if not replica.cache.parked or not replica.health.may_vote or replica.health.damaged:
+        if not replica.cache.unready.parked or not replica.health.may_vote or replica.health.damaged:
             return
 
         inquiries = {}
         try:
-            for parked in list(replica.cache.parked.values()):
-                if parked.waits and parked.id in replica.cache.parked and not parking.is_decided(replica, parked):
+            for parked in list(replica.cache.unready.parked.values()):
+                if parked.waits and parked.id in replica.cache.unready.parked and not parking.is_decided(replica, parked):
                     inquiry = known.get(parked.id)
                     if inquiry is None or inquiry.parked is not parked:
                         inquiry = self._begin(replica, parked, now_ms)
@@ -109,7 +109,7 @@ class Aborts:
         replica = self._context.replicas.get(query.shard)
         if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be durable
             return
-        if (query.space, query.key) in replica.cache.busy:
+        if (query.space, query.key) in replica.cache.unready.busy:
             apply_loop.finish_runs(replica, turn)
         if query.wants_promise:
             self._promise(replica, query, item.cause)
@@ -126,7 +126,7 @@ class Aborts:
         if replica is None or item.term != replica.raft.term:
             return
         for inquiry in self.inquiries.get(reply.shard, {}).values():
-            is_current = replica.cache.parked.get(inquiry.parked.id) is inquiry.parked
+            is_current = replica.cache.unready.parked.get(inquiry.parked.id) is inquiry.parked
             is_meant = is_current and inquiry.parked.command == (reply.index, reply.offset)
             if is_meant and members_since(replica, reply.index).get(reply.sender) == node:
                 inquiry.replies[reply.sender] = reply.progress
@@ -141,7 +141,7 @@ class Aborts:
         return Inquiry(parked, query, since_ms=now_ms)
 
     def _promise(self, replica: ShardReplica, query: HaltQuery, cause: Abort) -> None:
-        parked = replica.cache.parked.get(DocumentId(query.space, query.key))
+        parked = replica.cache.unready.parked.get(DocumentId(query.space, query.key))
         retries = parked is not None and not parked.waits and parked.command == (query.index, query.offset)
         if not retries and progress_of(replica, query) is Progress.NOT_APPLIED:
             replica.isolations.promise(Promise(query.index, query.term, query.offset, cause), self._context.turn.batch)

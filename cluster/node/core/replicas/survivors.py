@@ -326,7 +326,7 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
     for each in replica.isolations.logged:
         isolation = each.isolation
         name = (each.isolation.space, each.isolation.key)
-        has_passed = isolation.index <= replica.applied and name not in replica.cache.parked
+        has_passed = isolation.index <= replica.applied and name not in replica.cache.unready.parked
         if isolation.epoch and has_passed and each.index > replica.raft.commit_index:
             yield DocumentEntry(str(DocumentId(*name)), isolation.index)
 

@@ -45,7 +45,7 @@ class Evictor:
 
     def _pinned_bytes(self) -> int:
         watched = (
-            replica.cache.peek_even_if_busy(*name)
+            replica.cache.peek_metadata(*name)
             for replica in self._context.replicas.values()
             for name in replica.fanout.documents
         )

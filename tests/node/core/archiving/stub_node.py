@@ -40,6 +40,8 @@ from cluster.shard.model.entries import (
     encode_entry,
     encode_row,
 )
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.unready import UnreadyDocuments
 from cluster.shard.storage.engine import Batch, Family
 from cluster.shard.storage.files import PART_BYTES, StoredFile
 from cluster.shard.storage.history import HistoryStore
@@ -132,7 +134,14 @@ class Cache(dict):
             raise live
         return live
 
-    find_even_if_cold = peek_even_if_busy = peek
+    find_even_if_cold = peek_metadata = peek
+    is_readable = DocumentCache.is_readable
+    take_wanted = DocumentCache.take_wanted
+    is_occupied = UnreadyDocuments.is_occupied
+
+    @property
+    def unready(self):
+        return self
 
 
 class Stored:

@@ -45,11 +45,11 @@ class Scores:
     def pause(self, number):
         self.holds = True
         self.client.submit(Kind.SEND, "a", "crawl", {"number": number}, **SCORE)
-        self.world.run_until(lambda: self.cache.busy)
+        self.world.run_until(lambda: self.cache.unready.busy)
 
     def park(self):
         self.holds, self.fails = False, True
-        self.world.run_until(lambda: self.cache.parked)
+        self.world.run_until(lambda: self.cache.unready.parked)
 
     def ask(self, payload=b""):
         """Send a query, give it time to be answered, and return its ID."""
@@ -89,7 +89,7 @@ def test_a_feed_delivers_a_paused_command_that_later_entries_have_overtaken(scor
 
     scores.holds = False
     follower.take(scores.client.reply_to(page))
-    scores.world.run_until(lambda: not scores.cache.busy)
+    scores.world.run_until(lambda: not scores.cache.unready.busy)
     assert follower.catch_up() == {"a": 5, "b": 2, "c": 1}
 
 
@@ -106,7 +106,7 @@ def test_a_feed_delivers_what_a_parked_document_applies_when_it_catches_up(score
     resume()
     put(scores.client, "c", 4)
     follower.take(scores.client.reply_to(page))
-    scores.world.run_until(lambda: not scores.cache.parked)
+    scores.world.run_until(lambda: not scores.cache.unready.parked)
     assert follower.catch_up() == {"a": 3, "b": 2, "c": 4}
 
 

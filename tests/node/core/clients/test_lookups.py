@@ -53,8 +53,7 @@ def test_viewers_of_unknown_code_are_not_moved_and_missing_code_is_looked_up_onc
 )
 def test_a_follower_serves_a_relaxed_read_only_if_it_is_a_healthy_member_that_has_the_document(consistency, state, local):
     node = LoneNode()
-    follower = {"leads": False, "health.failed": "", "cache.peek.return_value.instance": None, "raft.term": 1}
-    follower["cache.busy"] = {}
+    follower = {"leads": False, "health.failed": "", "cache.peek_if_readable.return_value.instance": None, "raft.term": 1}
     replica = node.core.replicas[1] = Mock(id=1, **follower | state)
     replica.raft.configuration = Mock(voters=(), outgoing=())
     node.submit(node.streams.open(), node.build(1, Kind.READ, consistency=consistency))

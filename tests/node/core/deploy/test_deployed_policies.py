@@ -318,7 +318,7 @@ def test_the_leader_withholds_its_commands_for_a_suspended_document_that_is_not_
     deploy(world, source, fails=True)
     ask(client, Kind.READ)
     replica = world.leader("a", "profile").core.replicas[1]
-    monkeypatch.setattr(type(replica.cache), "peek_even_if_busy", lambda cache, space, key: None)
+    monkeypatch.setattr(type(replica.cache), "peek_metadata", lambda cache, space, key: None)
     command = LogCommand(CommandKind.SENT, "profile", "a", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
     assert replica.proposer.batcher.withholds(command) == is_withheld
 

@@ -50,6 +50,7 @@ class Leader:
         self.replica = replica = make_replica(serves=True, leads=True, applied=50, time_ms=0, leader_node="n1")
         unready = make_unready()
         replica.cache = Stub(get=lambda *name: live, owns=lambda *name: True, unready=unready, release=unready.release)
+        replica.cache.is_readable = lambda name: name not in unready.busy
         replica.stored = Stub(copied_through=0)
         replica.__class__ = _Replica
         replica.digest = Stub(first=0, through=lambda index: 0, retell=bool)

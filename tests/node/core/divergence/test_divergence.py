@@ -207,7 +207,7 @@ def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() ->
     assert claim(world.client(leader_of(world).name), 1, MARKER).failure is None
     leader = leader_of(world)
     parent = replica_of(leader)
-    world.run_until(lambda: bool(parent.cache.held))
+    world.run_until(lambda: bool(parent.cache.unready.held))
     two = [node for node in world.nodes.values() if node.up]
     for node in two:
         node.core.replica_set.save_records(parent.id)
@@ -215,7 +215,7 @@ def test_a_document_that_froze_after_it_was_copied_for_a_split_stays_frozen() ->
     world.tell_system_at(leader.name, "split", {"shard": parent.id, "at": key_hash("board", "a")})
     world.run_until(lambda: all(replica_of(node).split_staging for node in two))
     world.run_until(lambda: all(replica_of(node).split_staging.copied for node in two))  # type: ignore[union-attr]
-    assert parent.cache.held
+    assert parent.cache.unready.held
     world.run_until(lambda: all(len(node.core.replicas) == 3 for node in two), 60_000)
     for node in two:
         assert replica_of(node) is not node.core.replicas[parent.id]

@@ -150,7 +150,7 @@ def test_a_split_does_not_release_a_document_whose_epoch_has_yet_to_rise(monkeyp
     world.run_until(lambda: any(report.right for report in reports(world)[leader.name]))
     world.tell_system_at(leader.name, "split", {"shard": replica_of(leader).id, "at": key_hash(*A) + 1})
     world.run_until(lambda: len(leader.core.replicas) == 3)
-    assert A in replica_of(leader).cache.held
+    assert A in replica_of(leader).cache.unready.held
     monkeypatch.undo()
     assert claim(world.client(leader.name), 2, "ann").epoch == 2
 

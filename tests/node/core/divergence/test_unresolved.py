@@ -91,7 +91,7 @@ def test_a_voter_without_evidence_of_its_own_is_not_waited_for() -> None:
     assert report_on(leader).right == ()
     world.run_until(lambda: replica_of(third).applied == replica_of(leader).applied, within_ms=4_000)
     assert replica_of(third).stored.copied_through == 0, "nothing is in doubt any more when it is sent"
-    assert replica_of(leader).cache.doubts.withheld == frozenset()
+    assert replica_of(leader).cache.unready.doubts.withheld == frozenset()
     assert beside(world.client(third.name), 99).failure is None, "its neighbours go on"
 
 
@@ -102,7 +102,7 @@ def test_a_voter_that_is_only_partitioned_is_waited_for_although_it_was_offered_
     third = next(node for node in followers_of(world) if node is not victim)
     world.delay_ms = lambda sender, receiver, lane: 3_000.0 if third.name in (sender, receiver) else 0.0
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(replica_of(leader).cache.doubts.documents), within_ms=1_000)
+    world.run_until(lambda: bool(replica_of(leader).cache.unready.doubts.documents), within_ms=1_000)
     replica_of(leader).snapshots_wanted = [replica_of(third).replica]
     world.run(2_500)
     assert report_on(leader).remedy is Resolution.WAITING
@@ -124,7 +124,7 @@ def test_a_suspected_difference_survives_the_leader_that_found_it() -> None:
     leader.crash(lose_unsynced=False)
     world.run_until(lambda: replica_of(victim).serves or replica_of(third).serves)
     lead(world, victim)
-    world.run_until(lambda: ("board", "a") in replica_of(victim).cache.doubts.documents, within_ms=2_000)
+    world.run_until(lambda: ("board", "a") in replica_of(victim).cache.unready.doubts.documents, within_ms=2_000)
     world.delay_ms = lambda sender, receiver, lane: 0.0
     leaking.clear()
     leader.boot()
@@ -225,7 +225,7 @@ def test_a_document_is_examined_again_if_the_differing_replica_did_not_answer() 
     world, victim, _ = with_one_that_differs()
     leader = leader_of(world)
     assert claim(world.client(leader.name), 1, MARKER).failure is None
-    world.run_until(lambda: bool(replica_of(leader).cache.held))
+    world.run_until(lambda: bool(replica_of(leader).cache.unready.held))
     world.delay_ms = lambda sender, receiver, lane: 1_500.0 if lane is Lane.BULK and receiver == leader.name else 0.0
     world.run(1_200)
     assert leader.core.replica_set.divergences.reports.all() == []
@@ -494,7 +494,7 @@ def test_an_outvoted_leader_that_is_now_correct_holds_the_document_only_once() -
     world.delay_ms = lambda sender, receiver, lane: 300.0 if lane is Lane.BULK else 0.0
     for _ in range(12):
         world.run(200)
-        assert not replica_of(victim).cache.held
+        assert not replica_of(victim).cache.unready.held
 
 
 def test_a_second_difference_is_found_while_the_first_report_waits_for_a_voter() -> None:

@@ -62,7 +62,7 @@ def test_a_decision_stands_when_a_member_of_the_majority_has_become_a_copy() -> 
     replica_of(third).stored.copied_through = replica_of(third).applied
     lead(world, third)
     world.run(3_000)
-    assert not replica_of(third).cache.held
+    assert not replica_of(third).cache.unready.held
     assert report_on(third).remedy is Resolution.HEALING
 
 

@@ -58,7 +58,7 @@ class Cluster:
     def settle(self):
         def is_settled():
             replicas = [replica_of(node) for node in self.world.holders(SHARD)]
-            is_well = not any(each.health.cause or each.cache.parked or each.incomplete for each in replicas)
+            is_well = not any(each.health.cause or each.cache.unready.parked or each.incomplete for each in replicas)
             return is_well and len({each.applied for each in replicas}) == 1
 
         self.world.run_until(is_settled)

@@ -28,7 +28,7 @@ class PausingCluster(Cluster):
         client = self.client()
         self.session = self.new_session()
         number = client.submit(Kind.SEND, "a", "halt", **self.session)
-        self.world.run_until(lambda: all(A in replica_of(node).cache.busy for node in nodes))
+        self.world.run_until(lambda: all(A in replica_of(node).cache.unready.busy for node in nodes))
         return client, number
 
     def finish(self):

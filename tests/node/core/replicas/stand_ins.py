@@ -48,7 +48,7 @@ def build_replica(configuration=THREE, **fields):
     raft = Stub(configuration=configuration, committed_configuration=configuration, committed_configured_index=10, leader=2)
     vars(raft).update(term=3, term_of=lambda index: 3, last_index=20, commit_index=20, snapshot=Stub(index=0))
     stored = Spy(lacking=None, ahead_of_log=False, newest_entry=20, has_stale_history=False)
-    cache = Spy(interval=(0, HASH_SPACE), written_through=10, parked={})
+    cache = Spy(interval=(0, HASH_SPACE), written_through=10, unready=Spy(parked={}))
     defaults = {"id": 1, "replica": 1, "node": "n1", "shard": WHOLE, "health": WELL, "leads": False, "applied": 20}
     replica = Spy(raft=raft, stored=stored, cache=cache, isolations=Spy(logged=()), split_staging=None, **defaults | fields)
     return with_real(replica, "note_health", "share_shard", "stage_split")

@@ -154,7 +154,7 @@ def test_a_command_that_crashed_the_processes_is_aborted_without_running_again()
     cluster.world.client(cluster.leader.name).submit(Kind.SEND, "a", "halt", **session)
     for node in cluster.world.others():
         node.marker.suspects[SHARD, index] = 0
-    cluster.world.run_until(lambda: replica_of(cluster.leader).cache.parked)
+    cluster.world.run_until(lambda: replica_of(cluster.leader).cache.unready.parked)
     cluster.world.restart_all(lose_unsynced=False)
     assert_aborted(cluster.client().insist(Kind.SEND, "a", "halt", **session), "crash")
     cluster.settle()
@@ -236,4 +236,4 @@ def test_a_restored_cluster_does_not_abort_what_the_lost_one_has_acknowledged(ne
         after.run(5_000)
     (node,) = after.holders(shard := world.shard_of("a"))
     assert not node.failures
-    assert list(node.core.replicas[shard].cache.parked) == ([A] if needs == math.inf else [])
+    assert list(node.core.replicas[shard].cache.unready.parked) == ([A] if needs == math.inf else [])

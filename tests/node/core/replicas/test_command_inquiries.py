@@ -36,7 +36,7 @@ class Node:
         self.progress, self.outcomes, self.kind = NOT_APPLIED, [], CommandKind.SEND
         raft = Stub(term=TERM, last_index=6, commit_index=6, term_of=lambda index: TERM, configuration=Configuration((1, 2, 3)))
         self.replica = Mock(id=1, replica=1, raft=raft, health=WELL, leads=True, applied=INDEX - 1, next_index=INDEX)
-        self.replica.configure_mock(recent_leaders=(TERM, 1), may_campaign=False, cache=Mock(parked={}, busy={}))
+        self.replica.configure_mock(recent_leaders=(TERM, 1), may_campaign=False, cache=Mock(unready=Mock(parked={}, busy={})))
         with_real(self.replica, "permit_isolation", "revoke_isolation")
         self.replica.isolations = Mock(newest=None, has=lambda *_: False, find=lambda *_: None, promise=self.promise)
         self.replica.handle = lambda event, *_: self.outcomes.extend(event.payloads)
@@ -60,7 +60,7 @@ class Node:
         return tuple({node: item for node, (item,) in each.items()} for each in (turn.raft_now, turn.raft_after_sync))
 
     def park(self, epoch=1):
-        parked = self.replica.cache.parked[DOCUMENT] = ParkedState(DOCUMENT, CommandLocation(INDEX, 1), CAUSE, INDEX)
+        parked = self.replica.cache.unready.parked[DOCUMENT] = ParkedState(DOCUMENT, CommandLocation(INDEX, 1), CAUSE, INDEX)
         parked.live = Stub(epoch=epoch)
         self.aborts.look_at(self.replica, 0)
         return parked

@@ -170,7 +170,7 @@ def test_a_refused_heal_is_reported_until_the_document_is_known_to_be_in_its_epo
 )
 def test_a_command_that_ran_despite_an_uncommitted_isolation_is_reported(node, index, logged_at, epoch, parked, is_named):
     node.replicas[1].isolations.logged = [LoggedIsolation(logged_at, 3, Isolation(index, 0, *DOCUMENT, "", (1, 1), epoch))]
-    node.replicas[1].cache.parked = parked
+    node.replicas[1].cache.unready.parked = parked
 
     assert describe(node).outvoted == (DocumentEntry("tally/a", 20),) * is_named
 

@@ -205,7 +205,7 @@ def start_evictor(monkeypatch, sizes, watched=()):
     budget.used_bytes, budget.end_pass, budget.spared = sum(sizes), budget.passes.append, set()
     for shard, size in enumerate(sizes):
         cache = Stub(size_bytes=size)
-        cache.peek_even_if_busy = lambda space, key, size=size: Stub(weighed_bytes=size) if key == "a" else None
+        cache.peek_metadata = lambda space, key, size=size: Stub(weighed_bytes=size) if key == "a" else None
         fanout = Stub(documents=[("chat", "a"), ("chat", "unloaded")] * (shard in watched))
         context.replicas[shard] = make_replica(shard, cache=cache, fanout=fanout)
 

@@ -131,7 +131,7 @@ def test_a_paused_command_keeps_its_logged_verdict_while_its_sender_loses_her_wa
         note = desk.submit(AGENT, Kind.SEND, "note", {"text": "secret"})
         desk.world.run(100)
         desk.employ()
-        assert (TICKETS, desk.ticket) in desk.replica.cache.busy
+        assert (TICKETS, desk.ticket) in desk.replica.cache.unready.busy
         assert not desk.replica.fanout.documents
         holding.clear()
         assert reason_of(desk.client.reply_to(note)) == ""
@@ -156,7 +156,7 @@ def test_a_parked_command_is_aborted_or_retried_with_its_logged_verdict(is_abort
     desk.world.run(5_000)
     assert len(runs) > 3 or is_aborted, "one of three replicas has run the command twice"
     assert len(set(desk.world.records(desk.ticket, TICKETS))) == 1
-    assert not any(node.core.replicas[ShardId(1)].cache.parked for node in desk.world.others())
+    assert not any(node.core.replicas[ShardId(1)].cache.unready.parked for node in desk.world.others())
     assert desk.read(AGENT)["notes"] == ("" if is_aborted else "x")
     desk.employ()
     assert desk.read(AGENT) == DENIED

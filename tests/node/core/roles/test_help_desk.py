@@ -191,7 +191,7 @@ def test_a_paused_read_does_not_outlive_its_verdict(kind, function, monkeypatch)
     number = desk.submit(CUSTOMER, kind, index=-1)
     desk.world.run(100)
     desk.employ()
-    assert (TICKETS, desk.ticket) in desk.replica.cache.busy
+    assert (TICKETS, desk.ticket) in desk.replica.cache.unready.busy
     assert not desk.replica.fanout.documents, "the agent's watch ends while the document is still busy"
 
     holding.clear()
