@@ -13,11 +13,11 @@ from cluster.ids import DocumentId
 from cluster.shard import preemption
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import BusyState
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.split_data import SplitStaging
 from cluster.shard.reads.reader import Reader
 from cluster.shard.replica import ShardReplica
+from cluster.shard.scheduling.busy import BusyState
 from cluster.shard.waiting.set_aside import UnansweredReads
 
 MUTANTS, mutant = collector()

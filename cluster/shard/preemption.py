@@ -21,8 +21,8 @@ from cluster.shard.apply.purges import is_purge
 from cluster.shard.faults import parking
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import EXTENDED_MARKS, SPLIT_MARK, decode_entry, isolations_in
-from cluster.shard.model.parked import BusyCommand, BusyRead, BusyState
 from cluster.shard.persistence import loads, slicing
+from cluster.shard.scheduling.busy import BusyCommand, BusyRead, BusyState
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

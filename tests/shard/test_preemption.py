@@ -15,9 +15,9 @@ from cluster.shard.apply_loop import apply_committed, finish_runs
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import IsolatedCommand
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, ExtendedEntry, Isolation, LogCommand, encode_entry
-from cluster.shard.model.parked import BusyRead
 from cluster.shard.preemption import SLICES_ALONE, concerns_all
 from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.scheduling.busy import BusyRead
 from tests.documents.pauses import pausing
 from tests.node.core.replicas.aborting_cluster import A, replica_of
 from tests.node.core.replicas.pausing_cluster import PausingCluster

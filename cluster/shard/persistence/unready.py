@@ -27,10 +27,11 @@ from cluster.errors.not_ready import DocumentBusy, DocumentLoading
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import DocumentId, LogIndex, Name, ReplicaId
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import BusyState, ParkedState
+from cluster.shard.model.parked import ParkedState
 from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.doubts import NO_DOUBTS, Doubts
 from cluster.shard.persistence.loads import MEMORY_PER_BYTE, Load
+from cluster.shard.scheduling.busy import BusyState
 from cluster.shard.scheduling.read_scheduler import ReadScheduler
 from cluster.shard.scheduling.scheduler import BUSY_MAX
 from cluster.shard.storage.keys import INDEX_MAX

@@ -22,7 +22,7 @@ from cluster.errors.obstacles import Obstacle
 from cluster.ids import Principal
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.parked import BusyRead
+from cluster.shard.scheduling.busy import BusyRead
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica

@@ -14,6 +14,7 @@ scheduler.py        the node-wide state, and the measurement of runs
 handler_costs.py    what each handler is expected to cost, and its slow start
 slow_lane.py        turns for expensive runs
 upgrade_pace.py     turns for the upgrades of idle documents
+busy.py             the state of a document whose command or read is paused
 backoff.py          delays documents that keep exhausting their budget
 fair_queue.py       the queue for runs that must wait
 clearances.py       decides which commands may be proposed now

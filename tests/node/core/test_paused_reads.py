@@ -10,8 +10,8 @@ from cluster.documents.state.patches.patch import apply_patch
 from cluster.foundation.session.operations import Consistency, Kind, Operation
 from cluster.ids import DocumentId, ShardId
 from cluster.shard.map.hashing import key_hash
-from cluster.shard.model.parked import BusyRead
 from cluster.shard.reads import paused_reads
+from cluster.shard.scheduling.busy import BusyRead
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
 from cluster.shard.scheduling.read_scheduler import VIEWS
 from tests.documents.pauses import pausing

@@ -15,9 +15,9 @@ from cluster.errors import Overloaded
 from cluster.ids import DocumentId
 from cluster.shard.accounting.fair_shares import Account, payer_of
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
-from cluster.shard.model.parked import BusyCommand, BusyRead
 from cluster.shard.model.usage import MESSAGE_STEPS
 from cluster.shard.scheduling.backoff import RESET_MS
+from cluster.shard.scheduling.busy import BusyCommand, BusyRead
 from cluster.shard.scheduling.clearances import NEXT_ENTRY, PRECEDENCE_MS, SLOW_LANE, Clearances, MustWait, Wait
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
 from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, IDLE_MS, HandlerCost
