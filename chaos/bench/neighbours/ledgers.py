@@ -74,6 +74,11 @@ class PublicLedger(Document):
     def fill(self, ctx: Command, first: int, count: int) -> None:
         add_orders(self.orders, first, count)
 
+    @on.message
+    def reprice(self, ctx: Command) -> None:
+        for order in self.orders:
+            order.cents += 1
+
 
 class FilteredLedger(Document):
     """A ledger that shows each viewer one row in a hundred."""
