@@ -148,11 +148,14 @@ def _check_nesting(payload: bytes, depth_max: int) -> None:
     """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
     if payload.count(b"[") + payload.count(b"{") <= depth_max:
         return
+    pause_point()
     if b'\\"' not in payload:  # every quote then delimits a string, and most strings can be dropped without a search
         payload = payload.translate(None, _NOT_BRACKETS_OR_QUOTES).replace(b'""', b"")
+    pause_point()
     levels = _STRING.sub(b"", payload).translate(_LEVELS, _NOT_BRACKETS)
     if max(accumulate(memoryview(levels).cast("b")), default=0) > depth_max:
         raise TooLarge(f"the payload is nested more than {depth_max} levels deep")
+    pause_point()
 
 
 def _object_of_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:

@@ -13,7 +13,7 @@ import pytest
 import cluster.examples
 from chaos.programs import run as programs
 from chaos.programs.replicas import DOCUMENT, SENDER, START_MS, Replicas, execute
-from cluster.documents import meter, paced_msgpack
+from cluster.documents import meter, paced_msgpack, paced_values
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.fibers import FIBERS, Paused
@@ -37,10 +37,10 @@ UPGRADE = Invocation(UPGRADE_CHANNEL, b"{}", SENDER, START_MS, bytes(32), 1_000)
 @pytest.fixture
 def small_portions(monkeypatch):
     """Let small values take the paths of large ones."""
-    for module in (meter, journal, paced_msgpack):
+    for module in (meter, journal, paced_msgpack, paced_values):
         monkeypatch.setattr(module, "ITEMS_PER_POINT", 2)
-    for name, value in {"WHOLE_BYTES_MAX": 8, "ELEMENT_BYTES_MIN": 1, "FIELDS_MAX": 2}.items():
-        monkeypatch.setattr(paced_msgpack, name, value)
+    monkeypatch.setattr(paced_msgpack, "WHOLE_BYTES_MAX", 8)
+    monkeypatch.setattr(paced_values, "FIELDS_MAX", 2)
 
 
 def replay(program, log, state=None):

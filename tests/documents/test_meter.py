@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster.documents import canonical_json, paced_msgpack
+from cluster.documents import canonical_json, paced_msgpack, paced_values
 from cluster.documents.meter import (
     ALLOWANCE_PER_STEP,
     ITEMS_PER_POINT,
@@ -145,8 +145,8 @@ LONG = list(range(4 * ITEMS_PER_POINT))
         ({"a": {"b": {"c": LONG}}}, 1),
         ([[[LONG]]], 1),
         ({"a": LONG, "b": LONG}, 8),
-        ([0] * paced_msgpack.FIELDS_MAX, 0),
-        ([0] * (paced_msgpack.FIELDS_MAX + 1), 1),
+        ([0] * paced_values.FIELDS_MAX, 0),
+        ([0] * (paced_values.FIELDS_MAX + 1), 1),
     ],
 )
 def test_encoding_has_a_point_for_each_portion_of_a_large_container_near_the_top(points, value, expected):
@@ -156,9 +156,9 @@ def test_encoding_has_a_point_for_each_portion_of_a_large_container_near_the_top
 
 @pytest.mark.parametrize(
     ("count", "size", "expected"),
-    [(10, 6_000, 0), (10, 7_000, 2), (4 * ITEMS_PER_POINT, 100, 5), (40_000, 1, 0), (0, 0, 0)],
+    [(10, 6_000, 0), (10, 7_000, 2), (4 * ITEMS_PER_POINT, 100, 4), (200_000, 1, 22), (0, 0, 0)],
 )
-def test_decoding_has_points_in_a_large_container_unless_its_elements_are_tiny(points, count, size, expected):
+def test_decoding_has_points_in_a_large_container(points, count, size, expected):
     element = bytes([0xA0 | size]) if size < 32 else b"\xda" + size.to_bytes(2)
     encoded = paced_msgpack.header(paced_msgpack.ARRAY, count) + (element + b"x" * size) * count
     assert paced_msgpack.decode(encoded) == ["x" * size] * count
@@ -177,7 +177,7 @@ def test_a_large_state_is_dumped_and_loaded_with_points_only_in_a_fiber(points, 
         points.clear()
         state.load(dump)
         counts.append((dumping, len(points)))
-    assert counts[1] == (counts[0][0] + 4, counts[0][1] + 7)
+    assert counts[1] == (counts[0][0] + 12, counts[0][1] + 6)
 
 
 def test_a_long_rollback_and_the_unlinking_of_a_state_have_points(points):

@@ -261,7 +261,7 @@ def runaways(
     of one run that uses all its steps.
 
     With --workload, one client repeats heavy work while others write to small documents, whose p99 latency is measured but has
-    no limit. The workloads are report, search, endless, migration, first-view, costly-view, row-policy, cold-load,
+    no limit. The workloads are report, search, endless, migration, first-view, bulk-edit, costly-view, row-policy, cold-load,
     large-message, burst, wide-burst, and ts-search and ts-report, which need esbuild. `ordinary` measures throughput without
     heavy work.
 

@@ -11,12 +11,11 @@ document either has the new code and all writes of the hooks, or is unchanged.
 from __future__ import annotations
 
 import copy
-import hashlib
 import itertools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from cluster.documents import canonical_json
+from cluster.documents import canonical_json, paced_values
 from cluster.documents.api.document import Before, Document
 from cluster.documents.declaration.compatibility import flows_changed, handlers_gone, plan_migration, translate_path
 from cluster.documents.declaration.declaration import Declaration
@@ -119,7 +118,7 @@ def upgrade(
         return None, _refuse_upgrade(invocation, _explain_failure(outcome), outcome.steps)
 
     # Carried-over fields are not tracked writes, but replicas must agree on them, so the chain gets a digest of the state.
-    outcome.writes = hashlib.blake2b(instance.dump(), digest_size=STATE_DIGEST_BYTES).digest()
+    outcome.writes = paced_values.blake2b(instance.dump(), STATE_DIGEST_BYTES)
     outcome.changes = None
     outcome.change_bytes = 0
     return instance, outcome

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import enum
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import starmap
 from operator import call, itemgetter
 from types import TracebackType
@@ -36,6 +36,8 @@ Path = tuple[str | int, ...]
 """A path from the document root. Field names and wire keys are str; list positions are int."""
 
 _encode = msgspec.msgpack.Encoder().encode
+_path = itemgetter(1)
+_field = itemgetter(0)
 _recorded = itemgetter(0, 1, 3)
 """The parts of a write that replicas must agree on: all but the type and the old value."""
 
@@ -112,7 +114,7 @@ class Changes(msgspec.Struct, frozen=True, eq=False, gc=False):
     @property
     def fields(self) -> frozenset[str]:
         """The names of the top-level fields that were written."""
-        return frozenset(str(operation[1][0]) for operation in self.operations)
+        return fields_of(self.operations)
 
     def __bool__(self) -> bool:
         return bool(self.operations)
@@ -206,7 +208,7 @@ class Journal:
     def fields_written(self) -> frozenset[str]:
         """The `Changes.fields` of the running command so far."""
         operations = [*self.log, *[write for _, write in self.unlogged or ()]]
-        return frozenset(str(operation[1][0]) for operation in operations)
+        return fields_of(operations)
 
     def commit(self) -> Changes:
         """End the command and keep its writes. Its handles become invalid."""
@@ -314,6 +316,11 @@ class Journal:
         if self.lifetime is not None:
             self.lifetime.journal = None
             self.lifetime = None
+
+
+def fields_of(writes: Iterable[Write]) -> frozenset[str]:
+    """Return the names of the top-level fields that were written. It runs no Python per write, so it needs no pause points."""
+    return frozenset(map(_field, map(_path, writes)))
 
 
 def _undo_all(entries: list[tuple[Any, ...]]) -> None:

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import chain
+from operator import attrgetter
+from typing import Final
+
 from cluster.documents.state import Changes, StateRoot
+from cluster.documents.state.journal import fields_of
 from cluster.documents.state.patches.patch import Patch
 from cluster.documents.state.patches.trace import Trace, assignments_patch, trace_of
+
+_operations: Final = attrgetter("operations")
 
 
 class Interval:
@@ -18,7 +25,7 @@ class Interval:
     def __init__(self, root: StateRoot, changes: list[Changes]) -> None:
         self._root = root
         self.changes = changes
-        self.fields = frozenset([str(write[1][0]) for change in changes for write in change.operations])
+        self.fields = fields_of(chain.from_iterable(map(_operations, changes)))
         self._traces: dict[str, Trace] = {}
         self._patches: dict[tuple[str, bool], Patch] = {}
 

@@ -11,8 +11,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.documents.api.document import anyone
+from cluster.documents.meter import paced
+from cluster.documents.paced_values import drain_json
 from cluster.documents.runtime import VIEW_BYTES_MAX
-from cluster.documents.state import Changes, diff, encode
+from cluster.documents.state import Changes, diff
 from cluster.documents.state.record_redaction import redactor_of
 from cluster.documents.state.values.table import TableType
 from cluster.documents.views.arguments import NO_ARGUMENTS, Arguments
@@ -85,8 +87,9 @@ class DocumentProjection:
                 patch += diff(before, errors(parts))
             self._keep_order(patch)
 
-        encoded = encode(patch)
-        if parts and patch:
+        is_empty = not patch
+        encoded = drain_json(patch)
+        if parts and not is_empty:
             self._size_bound += len(encoded)
             if self._size_bound > VIEW_BYTES_MAX:
                 self.full()  # measures the view, and raises TooLarge
@@ -94,7 +97,7 @@ class DocumentProjection:
 
     def _keep_order(self, patch: Patch) -> None:
         """Attach the member order to the patch's last addition if the added members do not belong at the end of the view."""
-        additions = [at for at, operation in enumerate(patch) if operation["op"] == "add" and operation["path"].count("/") == 1]
+        additions = [at for at, each in enumerate(paced(patch)) if each["op"] == "add" and each["path"].count("/") == 1]
         if additions:
             parts = self._parts
             names = [*self._evaluator.public_names(), *(name for name in parts if parts[name].present), *errors(parts)]

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
@@ -97,14 +97,14 @@ class TableSource:
         """The name of a row in JSON."""
         return self.kind.name_type.wire_key(self.kind.name_type.to_plain(key))
 
-    def order(self, names: Iterable[Any]) -> list[str]:
+    def order(self, names: Collection[Any]) -> list[str]:
         """Return the JSON names of these rows if JavaScript would reorder them, otherwise an empty list."""
         if self.kind.key_field is None:
             return []  # row ids are not decimal numbers
-        wires = [self.wire(name) for name in names]
+        wires = [self.wire(name) for name in paced(names)]
         last = -1.0
         disordered = False
-        for wire in wires:
+        for wire in paced(wires):
             index = int(wire) if _INDEX.match(wire) else math.inf
             index = index if index <= _INDEX_MAX else math.inf
             disordered = disordered or index < last
@@ -148,11 +148,11 @@ class TablePart:
         """Compute the shown rows from scratch."""
         source = self._source
         rows = evaluator.rows(self._source.name)
-        chosen: Iterable[Any] = rows
+        chosen: Iterable[Any] = paced(rows)
         if self._wanted is not None:
             chosen = self._choose(self._wanted, evaluator, who)
         elif source.policy is not None:
-            chosen = filter(self._visible(evaluator, who).__contains__, rows)
+            chosen = filter(self._visible(evaluator, who).__contains__, chosen)
         redactor = source.redactor
         self.shown = {name: None if redactor is None else source.json(evaluator, rows[name], who) for name in chosen}
         if self._wanted is not None:
@@ -261,26 +261,26 @@ class TablePart:
         shown = self.shown
         rows = evaluator.rows(self._source.name)
         visible = self._visible(evaluator, who)
-        before = {name: shown[name] for name in touched.names if name in shown}
-        left = {name for name in before if name in touched.put or name not in visible}
-        placed = [name for name in touched.names if name in visible and (name in left or name not in shown)]
+        before = {name: shown[name] for name in paced(touched.names) if name in shown}
+        left = {name for name in paced(before) if name in touched.put or name not in visible}
+        placed = [name for name in paced(touched.names) if name in visible and (name in left or name not in shown)]
 
         values = {
             name: None if source.redactor is None else source.json(evaluator, rows[name], who)
-            for name in touched.names
+            for name in paced(touched.names)
             if name in visible
         }
 
         order = evaluator.order(source.name) if placed else {}
         first = min(map(order.__getitem__, placed), default=math.inf)
         tail = list(takewhile(lambda name: name in left or order[name] > first, reversed(shown)))[::-1] if placed else []
-        after = sorted([*placed, *(name for name in tail if name not in left)], key=order.__getitem__)
-        kept = {name: shown[name] for name in tail if name not in left}
+        after = sorted([*placed, *(name for name in paced(tail) if name not in left)], key=order.__getitem__)
+        kept = {name: shown[name] for name in paced(tail) if name not in left}
         before |= kept
 
-        for name in left.union(tail):
+        for name in paced(left.union(tail)):
             del shown[name]
-        shown |= {name: kept.get(name) for name in after}
+        shown |= {name: kept.get(name) for name in paced(after)}
         shown |= values
 
         change = self._change(before, evaluator, interval)
@@ -307,7 +307,7 @@ class TablePart:
             now._order = source.order(names)
         return now
 
-    def _patch_window(self, change: ObjectChange, compared: Iterable[Any]) -> Patch:
+    def _patch_window(self, change: ObjectChange, compared: Collection[Any]) -> Patch:
         """Patch a window's rows. If an older row has entered the window, all rows are resent, which preserves their order even
         in clients that ignore the `order` of an addition.
         """
@@ -360,7 +360,7 @@ class TableWrites:
         self.put: set[Any] = set()
 
         for change in changes:
-            for write in change.operations:
+            for write in paced(change.operations):
                 path = write[1]
                 if path[0] != source.name:
                     continue

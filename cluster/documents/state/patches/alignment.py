@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from cluster.documents.meter import pause_point
 from cluster.documents.state.patches.piece_table import Run
 
 ANCHOR_MAX: Final = 16
@@ -54,6 +55,7 @@ class Alignment:
         old_at = at = self._equal(0, 0, min(self.old_length, self.length))
         _, old_end, _, end = self._trim_suffix(Hunk(old_at, self.old_length, at, self.length))
         while old_at < old_end or at < end:
+            pause_point()
             rest = Hunk(old_at, old_end, at, end)
             hunk = rest if self.is_text and len(hunks) == TEXT_HUNKS_MAX else self._up_to_anchor(rest)
             hunks.append(hunk)

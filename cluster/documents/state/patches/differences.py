@@ -9,10 +9,12 @@ including the member order of every object.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from cluster.documents.meter import paced
+from cluster.documents.paced_values import in_order
 from cluster.documents.state.journal import Path
 from cluster.documents.state.patches.alignment import Alignment, Hunk
 from cluster.documents.state.patches.patch import Patch, encode, pointer
@@ -55,7 +57,7 @@ def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, or
     if isinstance(old, list):
         item = kind and part_type(kind, "")
         hunks = Alignment(
-            _slice_reader(list(map(encode, old))), len(old), _slice_reader(list(map(encode, new))), len(new)
+            _slice_reader(list(map(encode, paced(old)))), len(old), _slice_reader(list(map(encode, paced(new)))), len(new)
         ).hunks()
 
         def element(was: int, at: int) -> Patch:
@@ -109,10 +111,10 @@ def array_patch(
     changed = 0
     changed_max = max(ELEMENTS_CHANGED_MAX, length // 2)
 
-    for old_start, old_stop, start, stop in hunks:
+    for old_start, old_stop, start, stop in paced(hunks):
         paired = min(old_stop - old_start, stop - start)
         changed += abs(old_stop - old_start - (stop - start))
-        for offset in range(paired):
+        for offset in paced(range(paired)):
             if changed > changed_max:
                 break
             more = inner(old_start + offset, start + offset)
@@ -122,10 +124,9 @@ def array_patch(
             return replacement(path, values(0, length))
 
         start += paired
-        patch += [{"op": "remove", "path": pointer((*path, start))} for _ in range(old_start + paired, old_stop)]
-        patch += [
-            {"op": "add", "path": pointer((*path, at)), "value": new} for at, new in enumerate(values(start, stop), start)
-        ]
+        patch += [{"op": "remove", "path": pointer((*path, start))} for _ in paced(range(old_start + paired, old_stop))]
+        added = enumerate(paced(values(start, stop)), start)
+        patch += [{"op": "add", "path": pointer((*path, at)), "value": new} for at, new in added]
     return patch
 
 
@@ -149,7 +150,7 @@ class ObjectChange:
     after: Sequence[Any] = ()
     left: Collection[Any] = ()
 
-    def patch(self, path: Path, written: Iterable[Any]) -> Patch:
+    def patch(self, path: Path, written: Collection[Any]) -> Patch:
         """Return the patch of the object. `written` must include every member whose value changed."""
         name = self.name
         keys = self.keys
@@ -167,18 +168,21 @@ class ObjectChange:
         if path and len(removed) > 1 and len(added) == len(keys):
             return self.replacement(path)
 
-        patch: Patch = [{"op": "remove", "path": pointer((*path, step))} for step in sorted(map(name, removed))]
+        patch: Patch = []
+        if removed:
+            patch += [{"op": "remove", "path": pointer((*path, step))} for step in in_order(list(map(name, paced(removed))))]
         sent = set(added)
-        for step, key in sorted({name(key): key for key in written if key in keys and key not in sent}.items()):
-            patch += self.inner(key, (*path, step))
-        patch += [{"op": "add", "path": pointer((*path, name(key))), "value": self.value(key)} for key in added]
+        changed = {name(key): key for key in paced(written) if key in keys and key not in sent}
+        for step in in_order(changed):
+            patch += self.inner(changed[step], (*path, step))
+        patch += [{"op": "add", "path": pointer((*path, name(key))), "value": self.value(key)} for key in paced(added)]
         if lists_order:
-            patch[-1]["order"] = list(map(name, keys))
+            patch[-1]["order"] = list(map(name, paced(keys)))
         return patch
 
     def replacement(self, path: Path) -> Patch:
         """Return a patch that replaces the whole object."""
-        return replacement(path, {self.name(key): self.value(key) for key in self.keys})
+        return replacement(path, {self.name(key): self.value(key) for key in paced(self.keys)})
 
     def _behind_kept(self) -> Sequence[Any]:
         """Return the members that follow the longest prefix whose members existed before in the same relative order."""

@@ -6,6 +6,8 @@ from bisect import bisect_right
 from itertools import accumulate, chain
 from typing import Final
 
+from cluster.documents.meter import paced
+
 NEW: Final = -1
 """The origin of inserted elements."""
 BLOCK_MAX: Final = 128
@@ -66,7 +68,7 @@ class PieceTable:
         """Given the sequence's current length, return its surviving runs in order and its original length."""
         runs: list[Run] = []
         at = 0
-        for origin, count in zip(chain(*self._origins), chain(*self._lengths), strict=True):
+        for origin, count in zip(paced(list(chain(*self._origins))), chain(*self._lengths), strict=True):
             if origin != NEW:
                 runs.append((origin, at, min(count, length - at)))
             at += count

@@ -16,6 +16,8 @@ from itertools import chain, groupby, islice, takewhile
 from operator import itemgetter
 from typing import Any, Final
 
+from cluster.documents.meter import paced, pause_point
+from cluster.documents.paced_values import in_order
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, SPLICE, Changes, Path, Write
 from cluster.documents.state.node import snapshot
 from cluster.documents.state.patches.alignment import Alignment
@@ -43,7 +45,7 @@ def trace_of(changes: list[Changes], field: str) -> Trace:
     """Return the trace of one field."""
     trace = Trace()
     for command, change in enumerate(changes):
-        for write in change.operations:
+        for write in paced(change.operations):
             if write[1][0] == field:
                 trace.follow(write, command)
     return trace
@@ -56,7 +58,7 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
     """
     assigned: dict[Path, tuple[StateType, Any, Any]] = {}
     for change in changes:
-        for operation, path, kind, plain, old in change.operations:
+        for operation, path, kind, plain, old in paced(change.operations):
             if path[0] == field:
                 if operation != REPLACE or kind is None or not kind.leaf:
                     return None
@@ -64,8 +66,7 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
     if int in map(type, chain.from_iterable(assigned)):
         return None  # array elements must be aligned
     patch: Patch = []
-    for path in sorted(assigned):
-        kind, old, plain = assigned[path]
+    for path, (kind, old, plain) in in_order(assigned.items()):
         patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
     return patch
 
@@ -166,9 +167,10 @@ class Trace:
         item = part_type(kind, "")
         name = _key_type(kind).step_of
         key_of = kind.key_of if isinstance(kind, TableType) else kind.key.from_wire_key
-        parts = {key_of(step): part for step, part in self.parts.items()}
-        left = {key_of(step): sequence for step, sequence in self.removed.items()}
-        after = list(takewhile(lambda key: key in left or (key in parts and parts[key].old is _ABSENT), reversed(items)))[::-1]
+        parts = {key_of(step): part for step, part in paced(self.parts.items())}
+        left = {key_of(step): sequence for step, sequence in paced(self.removed.items())}
+        last = paced(list(islice(reversed(items), len(parts))))
+        after = list(takewhile(lambda key: key in left or (key in parts and parts[key].old is _ABSENT), last))[::-1]
         stayed = [value._order[key] for key in islice(reversed(items), len(after), len(after) + 1)] if left else []
         before = sorted([key for key in left if not stayed or left[key] > stayed[0]], key=left.__getitem__)
 
@@ -185,7 +187,7 @@ class Trace:
         runs, old_length = (self.pieces or PieceTable()).runs(len(items))
 
         def values(start: int, stop: int) -> list[Any]:
-            return list(map(item.to_json, _elements(items, start, stop)))
+            return list(map(item.to_json, paced(_elements(items, start, stop))))
 
         def value_before(origin: int) -> Any:
             part = parts[origin]
@@ -252,18 +254,18 @@ class Trace:
         if isinstance(kind, DictType | TableType):
             (items, order) = later
             name = _key_type(kind).step_of
-            entries = {name(key): part for key, part in items.items()}
-            names = [step for step in entries if step not in self.parts or self.parts[step].old is not _ABSENT]
+            entries = {name(key): part for key, part in paced(items.items())}
+            names = [step for step in paced(entries) if step not in self.parts or self.parts[step].old is not _ABSENT]
             if self.removed:
-                sequences = {name(key): order[key] for key in items} | self.removed
+                sequences = {name(key): order[key] for key in paced(items)} | self.removed
                 names = sorted({*names, *self.removed}, key=sequences.__getitem__)
-            return {step: self._part_before(step, item, entries.get(step)) for step in names}
+            return {step: self._part_before(step, item, entries.get(step)) for step in paced(names)}
 
         runs, old_length = (self.pieces or PieceTable()).runs(len(later))
         elements = [None] * old_length
         for origin, at, length in runs:
             elements[origin : origin + length] = later[at : at + length]
-        return [self._part_before(origin, item, part) for origin, part in enumerate(elements)]
+        return [self._part_before(origin, item, part) for origin, part in enumerate(paced(elements))]
 
     def _part_before(self, origin: Any, kind: StateType, later: Any) -> Any:
         part = self.parts.get(origin)
@@ -310,7 +312,7 @@ def _elements(items: Any, start: int, stop: int) -> list[Any]:
 
 
 def _encoding_reader(values: Slice) -> Slice:
-    return lambda start, stop: list(map(encode, values(start, stop)))
+    return lambda start, stop: list(map(encode, paced(values(start, stop))))
 
 
 def _position(runs: list[Run], origin: int) -> int:
@@ -322,10 +324,10 @@ def _position(runs: list[Run], origin: int) -> int:
 def _without(runs: list[Run], origins: list[int]) -> list[Run]:
     """Split the runs to exclude the elements at `origins`, which must be sorted."""
     found = []
-    for origin, at, length in runs:
+    for origin, at, length in paced(runs):
         start = origin
         stop = origin + length
-        for written in [*origins[bisect_right(origins, start - 1) : bisect_right(origins, stop - 1)], stop]:
+        for written in paced([*origins[bisect_right(origins, start - 1) : bisect_right(origins, stop - 1)], stop]):
             if written > start:
                 found.append((start, at + start - origin, written - start))
             start = written + 1
@@ -338,12 +340,13 @@ def _original_reader(runs: list[Run], now: Slice, lost: dict[int, int], read: Ca
     lost: the lengths of the pieces between the runs, by origin.
     read: returns a slice of one of those pieces.
     """
-    pieces = sorted([*runs, *((origin, NEW, length) for origin, length in lost.items())])
+    pieces = sorted([*runs, *((origin, NEW, length) for origin, length in paced(lost.items()))])
 
     def slices(start: int, stop: int) -> list[Any]:
         found = []
         index = bisect_right(pieces, start, key=itemgetter(0)) - 1
         while start < stop:
+            pause_point()
             origin, at, length = pieces[index]
             begin = start - origin
             end = min(stop - origin, length)

@@ -158,7 +158,7 @@ class Keyed(Node):
         """Return the sequence number of each entry. The numbers increase in insertion order."""
         if self._order is None:
             self._next = len(self._items)  # set first, because a read may be interrupted between the two lines
-            self._order = {present: sequence for sequence, present in enumerate(self._items)}
+            self._order = {present: sequence for sequence, present in enumerate(paced(self._items))}
         return self._order
 
     def _moot_snapshot(self) -> Any:
