@@ -261,9 +261,9 @@ def runaways(
     of one run that uses all its steps.
 
     With --workload, one client repeats heavy work while others write to small documents, whose p99 latency is measured but has
-    no limit. The workloads are report, search, endless, migration, first-view, bulk-edit, costly-view, row-policy, cold-load,
-    large-message, burst, wide-burst, and ts-search and ts-report, which need esbuild. `ordinary` measures throughput without
-    heavy work.
+    no limit. The workloads are report, search, endless, migration, background-upgrade, first-view, bulk-edit, costly-view,
+    row-policy, cold-load, large-message, burst, wide-burst, and ts-search and ts-report, which need esbuild. `ordinary`
+    measures throughput without heavy work.
 
     Exit codes: 0 the longest delay was at most 2 s, or 3 budgets with metering. 1 it was longer, a node exited, or a shard
     halted. 2 invalid usage.

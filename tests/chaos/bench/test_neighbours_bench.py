@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.bench.neighbours import runs
+from chaos.bench.neighbours import runs, upgrades
 from chaos.bench.neighbours.runs import NAMES, Plan, select_workloads
 from chaos.bench.neighbours.workloads import WORKLOADS
 from cluster.foundation.command_errors import WrongUsage
@@ -37,7 +37,8 @@ async def test_a_comparison_alternates_the_order_and_takes_ratios_within_rounds(
 @needs_node
 @pytest.mark.extended
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_each_workload_runs_on_a_real_node(tmp_path, name):
+def test_each_workload_runs_on_a_real_node(tmp_path, name, monkeypatch):
+    monkeypatch.setattr(upgrades, "DOCUMENTS", 100)
     found = called("bench", "runaways", "--workload", name, "--seconds", "0.5", "--json", cwd=with_packages(tmp_path)).json
     (row,) = found["workloads"]
     assert row.keys() == {"workload", "on"}
