@@ -109,8 +109,7 @@ class Aborts:
         replica = self._context.replicas.get(query.shard)
         if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be durable
             return
-        if (query.space, query.key) in replica.cache.unready.busy:
-            apply_loop.finish_runs(replica, turn)
+        apply_loop.settle(replica, (query.space, query.key), turn)
         if query.wants_promise:
             self._promise(replica, query, item.cause)
         progress = progress_of(replica, query)
