@@ -4,7 +4,6 @@ An operation meets an `Obstacle`, and the batcher or the reader sets it aside. I
 whatever removes that obstacle releases it, and runs again.
 
 set_aside.py  the operations of one step that have met an obstacle
-handover.py   passes them to the leader's tasks that remove the obstacle
 table.py      the waiting operations of a replica, by obstacle and document
 reads.py      the reads that wait for leadership to be confirmed
 watches.py    tracks watches that are not yet open, so that they can be cancelled

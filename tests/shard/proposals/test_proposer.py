@@ -17,6 +17,7 @@ from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 from cluster.shard.model.link_freshness import Unconfirmed, Undecided
 from cluster.shard.proposals import in_flight
 from cluster.shard.proposals.cold_storage import await_reloads
+from cluster.shard.proposals.handover import RECEIVERS
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.link_guard import await_links
@@ -24,7 +25,6 @@ from cluster.shard.proposals.proposer import FEW, QUICK_MS, UNAPPLIED_MAX, Propo
 from cluster.shard.proposals.remote_policies.task import await_verdicts
 from cluster.shard.scheduling.handler_costs import IDLE_MS
 from cluster.shard.scheduling.scheduler import Scheduler
-from cluster.shard.waiting.handover import RECEIVERS
 from tests.shard.lone_replica import raising
 from tests.shard.parts import SHARD, STREAM, with_tally
 from tests.shard.proposals.documents import take_failures
