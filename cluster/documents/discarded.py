@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from cluster.documents.meter import ITEMS_PER_POINT
 
@@ -38,3 +38,17 @@ class DiscardedStates:
 
 
 DISCARDED: Final = DiscardedStates()
+
+
+class FreedInPortions(list[Any]):
+    """A long list, such as the writes of a bulk edit, whose items are freed between turns after its last user drops it."""
+
+    def __del__(self) -> None:
+        if DISCARDED.has_room:
+            DISCARDED.waiting.append(_drop_each(self.copy()))
+
+
+def _drop_each(items: list[Any]) -> Iterator[None]:
+    while items:
+        items.pop()
+        yield

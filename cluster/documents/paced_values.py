@@ -20,7 +20,7 @@ from cluster.documents.meter import ITEMS_PER_POINT, METER, pause_point
 T = TypeVar("T")
 Container = dict[Any, Any] | list[Any]
 
-SORTED_AT_ONCE: Final = 2_048
+SORTED_AT_ONCE: Final = 512
 HASHED_BYTES_AT_ONCE: Final = 256 * 1024
 FIELDS_MAX: Final = 32
 DEPTH_MAX: Final = 3

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from cluster.documents import paced_msgpack
+from cluster.documents.discarded import FreedInPortions
 from cluster.documents.meter import ITEMS_PER_POINT, paced, pause_point
 from cluster.documents.state.errors import StaleHandle, WriteInReadHandler
 
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from cluster.documents.state.types import StateType
 
 SPLICES_RETAINED_MAX = 1024
+FREED_AT_ONCE_MAX = 4096
+"""The most writes of one command that are freed in a single step, which takes about a millisecond."""
 CHANGE_BYTES = 96
 """The approximate memory overhead of one write, excluding its value."""
 
@@ -218,6 +221,9 @@ class Journal:
         log = self.log
         if len(log) > ITEMS_PER_POINT:
             writes = paced_msgpack.encode_container(list(map(_recorded, paced(log))))
+            if len(log) > FREED_AT_ONCE_MAX:
+                log = FreedInPortions(log)
+                self.undo = FreedInPortions(self.undo)
         elif log:
             writes = _encode(list(map(_recorded, log)))
         else:

@@ -19,7 +19,7 @@ from typing import Final
 from cluster.documents.fibers import FIBERS, Fiber
 from cluster.foundation.frozen_heap import collect_young, thaw
 
-UNFROZEN_MAX: Final = 100_000
+UNFROZEN_MAX: Final = 25_000
 """The number of objects that wait for a run outside of author code. It bounds the collection that must visit them again."""
 OUTLIVED_MAX: Final = 10_000
 """The number of objects from before all paused runs that may stay unfrozen, because freezing them must thaw the others."""

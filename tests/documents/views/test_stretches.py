@@ -2,13 +2,15 @@
 
 import json
 import sys
+from collections import deque
 
 import pytest
 
 from cluster.documents import meter, paced_values
+from cluster.documents.discarded import DISCARDED
 from cluster.documents.meter import METER, PAUSE_NOW
 from cluster.documents.runtime import Code
-from cluster.documents.state import apply_patch
+from cluster.documents.state import apply_patch, journal
 from cluster.ids import Principal
 from tests.counting import without_collections
 
@@ -93,3 +95,18 @@ def test_the_longest_stretch_is_the_same_at_ten_times_the_size(stage, monkeypatc
 
     small = measure(60)
     assert {what: lines for what, lines in measure(600).items() if lines > 1.5 * small[what]} == {}
+
+
+def test_the_writes_of_a_bulk_edit_are_freed_between_turns(stage, monkeypatch):
+    monkeypatch.setattr(journal, "FREED_AT_ONCE_MAX", 300)
+    monkeypatch.setattr(DISCARDED, "enabled", True)
+    monkeypatch.setattr(DISCARDED, "waiting", deque())
+    made = stage(SOURCE % (*KINDS["table"], "str(n)"))
+    made.answer("add", count=300)
+    made.answer("add", count=300)
+    assert not DISCARDED.waiting
+
+    outcome = made.run("assign", count=600)
+    assert len(list(DISCARDED.waiting.pop())) >= 600, "the undo log"
+    del outcome
+    assert len(list(DISCARDED.waiting.pop())) == 600
