@@ -1,8 +1,9 @@
 """Finishes the commands and reads that have paused, one time slice per turn, while their shard goes on without them.
 
-A document is busy from the first pause of its commands in an entry until they have finished. It lacks exactly that entry: apply
-waits at a later entry that has a command for it, and at one that concerns all documents. The leader holds such commands back
-(`cluster.shard.scheduling.clearances`). Documents are independent of each other, so their relative order does not matter.
+A document is busy from the first pause of its commands in an entry until they have finished. The leader holds its new
+commands back (`cluster.shard.scheduling.clearances`), and queues those that are already logged behind the run. A follower's
+apply waits at such a command, and every replica's at an entry that concerns all documents. Documents are independent of each
+other, so their relative order does not matter.
 A paused read makes its document busy in the same way, but leaves it without a missing entry.
 
 Invariants
@@ -58,8 +59,9 @@ def _resume(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder, slices: 
     if isinstance(busy, BusyRead):
         return replica.fanout.paused_reads.resume(busy, slices)
     assert isinstance(busy, BusyCommand), "there is no other kind of run"
-    if busy.id not in replica.proposer.proposals.paused:
-        busy.task.answers = False  # the clients were answered when leadership ended
+    for task in busy.tasks:
+        if (busy.id, task.index) not in replica.proposer.proposals.paused:
+            task.answers = False  # the clients were answered when leadership ended
     return replica.applier.resume(busy, turn, slices)
 
 
@@ -74,7 +76,6 @@ def _end_read(replica: ShardReplica, busy: BusyRead, turn: ReadyBuilder) -> None
 
 
 def _end_commands(replica: ShardReplica, busy: BusyCommand, turn: ReadyBuilder) -> None:
-    turn.complete = len(turn.batch.operations)  # clients receive responses, so the history must include the commands
     if busy.task.skipped:
         replica.digest.restart(replica.applied)
     for interrupted in replica.applier.interrupted:

@@ -94,7 +94,7 @@ def leave_out(live: LiveDocument, offsets: Sequence[int], runaway: Runaway, task
     task.rows = [row for row in task.rows if row[0] is not live]
     task.skipped = True
     task.overruled = [each for each in task.overruled if each[0] is not live]
-    _put_off(offsets, task)
+    put_off(offsets, task)
     outcome = Outcome(Code.BUDGET, b"", steps=Settings().steps_max)
     executed = ExecutedBatch(live.epoch, live.index, task.entry.now_ms, b"", [task.offset], [task.command], [outcome])
     task.blamed.append((live, executed))
@@ -104,7 +104,7 @@ def leave_out(live: LiveDocument, offsets: Sequence[int], runaway: Runaway, task
 def skip_parked(parked: Container[Name], task: Task) -> bool:
     """Fail the commands of parked documents with a retryable error. Return whether the entry has any."""
     offsets = [offset for offset, name in enumerate(map(_document, task.entry.commands)) if name in parked]
-    _put_off(offsets, task)
+    put_off(offsets, task)
     return bool(offsets)
 
 
@@ -116,7 +116,7 @@ def check_decided(offsets: list[int], task: Task) -> None:
             raise Runaway(cause.limit, cause.where, cause.source)
 
 
-def _put_off(offsets: Sequence[int], task: Task) -> None:
+def put_off(offsets: Sequence[int], task: Task) -> None:
     """Fail a parked document's commands with a retryable error. A later retry finds the response in its session."""
     if task.origins is not None and offsets:
         message = "the document is parked until an interrupted command is aborted or retried"

@@ -65,8 +65,8 @@ class InflightProposals:
         It exists only on a leader that has received many or slow commands.
         """
         self.clearances: Clearances | None = None
-        self.paused: dict[Name, InflightEntry] = NO_ENTRIES
-        """For each busy document, its part of an entry that has otherwise been applied."""
+        self.paused: dict[tuple[Name, LogIndex], InflightEntry] = NO_ENTRIES
+        """For each busy document, its parts of entries that have otherwise been applied."""
         self.has_split = False
         """Whether the last proposal splits the shard. Such an entry has no commands."""
 

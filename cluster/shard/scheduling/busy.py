@@ -59,7 +59,7 @@ class BusyState(ABC):
     @property
     @abstractmethod
     def lacked(self) -> LogIndex:
-        """The applied entry that the document lacks, or INDEX_MAX."""
+        """The first applied entry that the document lacks, or INDEX_MAX."""
 
     @property
     def first_unsaved(self) -> LogIndex:
@@ -93,9 +93,25 @@ class BusyCommand(BusyState):
     """A busy document that has applied only part of its commands in one entry.
 
     task: the document's part of that entry.
+    queued: its parts of later entries, which were already logged when it paused.
+    recorded, recorded_ms: the parts before `task`, which wait for their responses, and how long they have run.
     """
 
     task: Task
+    queued: list[Task] = field(default_factory=list)
+    recorded: list[Task] = field(default_factory=list)
+    recorded_ms: float = 0.0
+
+    @property
+    def tasks(self) -> list[Task]:
+        """All parts that have not been answered, in log order."""
+        return [*self.recorded, self.task, *self.queued]
+
+    def take_next(self) -> None:
+        """Go on to the first queued part, after `task` has been recorded."""
+        self.recorded.append(self.task)
+        self.recorded_ms += self.spent_ms
+        self.task = self.queued.pop(0)
 
     @property
     def channel(self) -> str:

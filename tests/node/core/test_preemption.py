@@ -86,6 +86,70 @@ def test_paused_commands_are_rejected_only_if_they_would_wait_too_long(senders, 
     assert reasons == ({"OVERLOADED"} if is_overloaded else set())
 
 
+def log_behind_pauses(cluster, keys, *later):
+    """Log `halt` for each key, and then one entry for each later message, before the leader applies any of them."""
+    client = cluster.client()
+    for key in keys:  # cheap runs open the handlers' windows
+        client.call(Kind.CREATE, key, "", {"start": 0})
+    for channel, payload in [("halt", None), ("add", {"amount": 0})] * 5:
+        warming = [client.operation(Kind.SEND, key, channel, payload) for key in keys * 4]
+        client.submit_all(*warming)
+        client.reply_to(warming[-1].id)
+
+    cluster.holding = {cluster.leader.name}
+    sent = [client.operation(Kind.SEND, key, *message) for message in [("halt", None), *later] for key in keys]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(replica_of(cluster.leader).proposer.batcher, "_commands_max", len(keys))
+        client.submit_all(*sent)
+        cluster.world.run_until(lambda: len(cluster.leader.core.context.scheduler.busy) == len(keys))
+    return client, [operation.id for operation in sent]
+
+
+def test_a_neighbour_does_not_wait_for_the_commands_that_are_logged_behind_paused_ones():
+    cluster = PausingCluster()
+    keys = [f"slow{number}" for number in range(8)]
+    client, sent = log_behind_pauses(cluster, keys, ("add", {"amount": 1}))
+    assert cluster.add("b", 1).failure is None
+    assert replica_of(cluster.leader).settled < replica_of(cluster.leader).applied - 1
+    assert client.replies.keys().isdisjoint(sent)
+
+    cluster.finish()
+    indexes = [client.reply_to(each).index for each in sent]
+    assert indexes[8:] == [index + 1 for index in indexes[:8]]
+    digests = [replica_of(node).digest for node in cluster.world.holders(SHARD)]
+    assert len({(each.origin, each.index, each.total) for each in digests}) == 1
+
+
+@pytest.mark.parametrize("event", ["nothing", "crash", "runaway"])
+def test_queued_commands_run_once_and_in_order_whatever_ends_the_pause(event):
+    cluster = PausingCluster()
+    client, sent = log_behind_pauses(cluster, ["a"], ("add", {"amount": 1}), ("halt", None), ("add", {"amount": 2}))
+    cluster.add("b", 1)
+    leader = cluster.leader
+    (busy,) = leader.core.context.scheduler.busy
+    assert len(busy.queued) == 3
+
+    class SecondHalt(set):
+        def __contains__(self, name):
+            return name == leader.name and bool(busy.recorded)
+
+    cluster.holding = SecondHalt()
+    cluster.world.run_until(lambda: len(busy.recorded) == 2)
+    cluster.add("b", 2)
+    assert client.replies.keys().isdisjoint(sent)
+
+    if event == "crash":
+        cluster.holding = set()
+        cluster.world.restart_all(lose_unsynced=False)
+    elif event == "runaway":
+        cluster.failing = {leader.name}
+        cluster.holding = set()
+        failures = [client.reply_to(each).failure for each in sent]
+        assert [failure and failure.reason for failure in failures] == [None, None, "UNAVAILABLE", "UNAVAILABLE"]
+        cluster.failing = set()
+    assert [number for number in cluster.finish() if number] == [1, 2]
+
+
 def test_a_follower_waits_at_the_next_command_of_a_busy_document():
     cluster = PausingCluster()
     slow = cluster.followers[0]
