@@ -66,7 +66,8 @@ def _pieces(plain: Any, depth: int) -> Iterator[bytes]:
         for portion in portions(plain):
             yield _encode(portion)[len(header(markers, len(portion))) :]
     else:
-        for each in chain.from_iterable(plain.items()) if isinstance(plain, dict) else plain:
+        values = chain.from_iterable(plain.items()) if isinstance(plain, dict) else plain
+        for each in values:
             yield from _pieces(each, depth + 1)
 
 
