@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
-from cluster.documents import canonical_json
+from cluster.documents.canonical_json import encode
 from cluster.documents.meter import ITEMS_PER_POINT, METER, pause_point
 
 T = TypeVar("T")
@@ -66,14 +66,14 @@ def _merged_portions(rest: Iterator[T]) -> Iterator[list[T]]:
 def encode_json(value: Any) -> bytes:
     """Like `canonical_json.encode`, with pause points."""
     if not METER.pause_below:
-        return canonical_json.encode(value)
+        return encode(value)
     return b"".join(list(_json_pieces(value, 0)))
 
 
 def drain_json(container: Container) -> bytes:
     """Encode a container that the caller has no further use for, which may empty it."""
     if not METER.pause_below:
-        return canonical_json.encode(container)
+        return encode(container)
     encoded = encode_json(container)
     free(container)
     return encoded
@@ -81,20 +81,20 @@ def drain_json(container: Container) -> bytes:
 
 def _json_pieces(value: Any, depth: int) -> Iterator[bytes]:
     if not is_container(value) or not value:
-        yield canonical_json.encode(value)
+        yield encode(value)
         return
 
     is_map = isinstance(value, dict)
     separator = b"{" if is_map else b"["
     if holds_data(value, depth):
         for portion in portions(value):
-            yield separator + canonical_json.encode(portion)[1:-1]
+            yield separator + encode(portion)[1:-1]
             separator = b","
     else:
         for each in value:
             yield separator
             if is_map:
-                yield canonical_json.encode({each: 0})[1:-2]  # any key becomes a string
+                yield encode({each: 0})[1:-2]  # any key becomes a string
             yield from _json_pieces(value[each] if is_map else each, depth + 1)
             separator = b","
     yield b"}" if is_map else b"]"

@@ -63,10 +63,10 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
                 if operation != REPLACE or kind is None or not kind.leaf:
                     return None
                 assigned[path] = kind, assigned[path][1] if path in assigned else old, plain
-    if int in map(type, chain.from_iterable(assigned)):
-        return None  # array elements must be aligned
     patch: Patch = []
     for path, (kind, old, plain) in in_order(assigned.items()):
+        if int in map(type, path):
+            return None  # array elements must be aligned
         patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
     return patch
 
