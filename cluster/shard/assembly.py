@@ -121,8 +121,8 @@ class _Voters:
         return self._agree(lambda node: self._compilations.has(node, code_hash))
 
     def had_compiled(self, code_hash: bytes) -> bool:
-        """Whether a quorum had compiled the bundle before a broken connection cost this node a report."""
-        return self._agree(lambda node: self._compilations.had(node, code_hash))
+        """Whether a quorum may have compiled the bundle before a broken connection cost this node a report."""
+        return self._agree(lambda node: self._compilations.may_have_had(node, code_hash))
 
     def hold(self, upload: str) -> bool:
         """Whether a quorum stores the upload."""

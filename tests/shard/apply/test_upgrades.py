@@ -57,7 +57,7 @@ class Leader:
 def test_a_document_is_upgraded_as_far_as_a_quorum_has_compiled() -> None:
     for missing, failed, frozen in product(range(3), [0, 2, 3, 4], ["", "poison"]):
         leader = Leader(FIRST, SECOND, THIRD)
-        leader.parts.programs.compilations.arriving.update(leader.codes)
+        leader.parts.programs.compilations.arriving.update({code: set() for code in leader.codes})
         leader.ready.remove(leader.codes[missing])
         leader.live.upgrade_failed, leader.live.frozen = failed, frozen
         path = [] if frozen or failed >= 3 else leader.codes[2 if failed else 1 :]
@@ -127,6 +127,7 @@ def test_a_retry_may_differ_only_if_other_code_may_have_encoded_it() -> None:
 
 def test_a_discarded_report_is_remembered_until_its_code_is_dropped() -> None:
     known = Compilations()
+    known.arriving = {code: {"n1", "n2"} for code in (b"reported", b"other")}
     for node, code in [("n1", b"reported"), ("n2", b"other")]:
         before = known.revision
         assert [known.note_compiled(node, code) for _ in range(2)] == [True, False]
@@ -134,10 +135,10 @@ def test_a_discarded_report_is_remembered_until_its_code_is_dropped() -> None:
     known.forget_node("n1")
     assert not known.has("n1", b"reported")
     known.note_compiled("n2", b"reported")
-    assert [known.had(node, b"reported") for node in ("n1", "n2")] == [True, False], "both never had the code at once"
+    assert [known.may_have_had(node, b"reported") for node in ("n1", "n2")] == [True, False], "both never had the code at once"
     known.forget_node("n2")
     known.keep([b"other"])
-    assert [known.had("n1", b"reported"), known.had("n2", b"other")] == [False, True]
+    assert [known.may_have_had("n1", b"reported"), known.may_have_had("n2", b"other")] == [False, True]
 
 
 def test_after_a_failed_upgrade_unlisted_code_goes_directly_to_the_latest(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -55,6 +55,8 @@ class CompilationExchange:
         self._asked: dict[bytes, float] = {}
         self._askers: dict[bytes, set[NodeId]] = {}
         """The peers that asked about code before this node could compile it."""
+        self._ignored: set[NodeId] = set()
+        """The peers that have reported unknown code since the last deployment. They may have learned of the next one first."""
         self._neighbors: set[NodeId] = set()
         """The connected neighbors in the latest heartbeat round."""
 
@@ -83,7 +85,9 @@ class CompilationExchange:
             given = {space.code_hash for space in spaces if self._deployments.get(space.name) != space.deployments}
             new = (codes - self._known) | (given - self._compilations.own)
             self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
-            self._compilations.arriving |= new
+            for code_hash in sorted(new):
+                self._compilations.arriving.setdefault(code_hash, {self._node, *self._connected} - self._ignored)
+            self._ignored = set()
             self._known = codes
             self._deployments = deployments
             self._unanalysed &= codes
@@ -119,8 +123,17 @@ class CompilationExchange:
         before = self._neighbors
         self._neighbors = self._pacer.neighbors() & self._connected
         for peer in sorted(self._neighbors - before):
-            for code_hash in sorted(self._compilations.own):
-                self._turn.send_now(peer, self._report(code_hash))
+            self._report_all(peer)
+
+    def on_connected(self, node: NodeId) -> None:
+        """Repeat the reports that a peer may have missed. In a large cluster, `notify_new_neighbors` does."""
+        self._compilations.note_connected(node)
+        if not self._pacer.enabled:
+            self._report_all(node)
+
+    def _report_all(self, peer: NodeId) -> None:
+        for code_hash in sorted(self._compilations.own):
+            self._turn.send_now(peer, self._report(code_hash))
 
     def ask(self, node: NodeId, code_hash: bytes) -> None:
         """Ask a peer to report when it has compiled some code."""
@@ -196,7 +209,9 @@ class CompilationExchange:
         If the peer learned of the deployment last, it ignored this node's earlier notification. That notification is therefore
         repeated, so that leaders on the peer can upgrade documents immediately.
         """
-        if item.code_hash in self._metadata.codes and self._compilations.note_compiled(node, item.code_hash, item.engine):
+        if item.code_hash not in self._metadata.codes:
+            self._ignored.add(node)
+        elif self._compilations.note_compiled(node, item.code_hash, item.engine):
             if item.code_hash in self._compilations.own:
                 self._turn.send_now(node, self._report(item.code_hash))
             self.touch_watched()
@@ -204,6 +219,7 @@ class CompilationExchange:
     def forget_peer(self, node: NodeId) -> None:
         """Discard what a peer has compiled, because it may have restarted."""
         self._compilations.forget_node(node)
+        self._neighbors.discard(node)
 
     def touch_watched(self) -> None:
         """Trigger the upgrade of watched and linked documents. Other documents are upgraded on their next use."""

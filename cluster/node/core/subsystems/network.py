@@ -189,6 +189,7 @@ class PeerNetwork:
         context.files.node_connected()
         self._replica_set.transfers.node_connected(node, now_ms)
         context.turn.send_now(node, ResetItem())
+        self._compilations.on_connected(node)
         self._schedule.moved.update(dict.fromkeys(self._replica_set.divergences.on_reconnect(node)))
         self.heartbeats.greet(now_ms)
 

@@ -24,22 +24,22 @@ class Compilations:
     own: the bundles that this node has compiled.
     engines: the engine that runs each of those bundles on this node. Bundles that run as Python are not listed.
     wanted: the bundles that a leader on this node is waiting for.
-    arriving: the bundles that were deployed while this process ran. Nodes report these unasked, so one that has never reported
-    such a bundle is still compiling it. Of any other bundle, it may just not have been asked.
+    arriving: the bundles that were deployed while this process ran, each with the nodes whose report cannot have been missed.
+    Nodes report these bundles unasked, so a silent one is still compiling. Of any other bundle, it may not have been asked.
     revision: incremented by every change that may allow a document to be upgraded.
     """
 
-    __slots__ = ("_former", "_heard", "arriving", "engines", "own", "revision", "wanted")
+    __slots__ = ("_heard", "_lacked", "arriving", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
         """The engine that each node uses, by code hash and node."""
-        self._former: dict[bytes, set[NodeId]] = {}
-        """The nodes that were listed for each bundle whenever one of its reports was discarded."""
+        self._lacked: dict[bytes, set[NodeId]] = {}
+        """The nodes that were known not to have compiled each bundle whenever one of its reports was discarded."""
         self.own: set[bytes] = set()
         self.engines: dict[bytes, str] = {}
         self.wanted: dict[bytes, None] = {}
-        self.arriving: set[bytes] = set()
+        self.arriving: dict[bytes, set[NodeId]] = {}
         self.revision = 1
 
     def note_compiled(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
@@ -54,8 +54,17 @@ class Compilations:
     def forget_node(self, node: NodeId) -> None:
         """Forget a node whose connection broke, because it may return with a different disk."""
         for code_hash, nodes in self._heard.items():
-            if nodes.pop(node, None) is not None:
-                self._former.setdefault(code_hash, set()).update(nodes, [node])
+            if node in nodes:
+                lacking = self.arriving.get(code_hash, set()) - nodes.keys()
+                self._lacked[code_hash] = lacking & self._lacked.get(code_hash, lacking)
+                del nodes[node]
+        for audible in self.arriving.values():
+            audible.discard(node)
+
+    def note_connected(self, node: NodeId) -> None:
+        """Rely on a node's reports again, because it repeats them on a new connection."""
+        for audible in self.arriving.values():
+            audible.add(node)
 
     def voters_changed(self) -> bool:
         """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
@@ -69,10 +78,10 @@ class Compilations:
         """Forget all code except `codes`."""
         kept = set(codes)
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
-        self._former = {code: nodes for code, nodes in self._former.items() if code in kept}
+        self._lacked = {code: nodes for code, nodes in self._lacked.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
         self.own &= kept
-        self.arriving &= kept
+        self.arriving = {code: nodes for code, nodes in self.arriving.items() if code in kept}
         self.engines = {code: engine for code, engine in self.engines.items() if code in kept}
         self.revision += 1
 
@@ -80,9 +89,9 @@ class Compilations:
         """Whether a node has reported that it has compiled this code, with the same engine as this node."""
         return self._heard.get(code_hash, NO_ENTRIES).get(node) == self.engines.get(code_hash, "")
 
-    def had(self, node: NodeId, code_hash: bytes) -> bool:
-        """Whether a node was listed for this code when a report was discarded. If a quorum was, upgrades may have begun."""
-        return node in self._former.get(code_hash, ())
+    def may_have_had(self, node: NodeId, code_hash: bytes) -> bool:
+        """Whether a node may have had this code when a report was discarded. If a quorum did, upgrades may have begun."""
+        return code_hash in self._lacked and node not in self._lacked[code_hash]
 
     def want(self, code_hash: bytes) -> None:
         """Record that a leader on this node needs to know which nodes have this code."""

@@ -13,6 +13,7 @@ from cluster.documents.deploy import bundle
 from cluster.errors import CodeMissing
 from cluster.foundation.session.operations import Failure, Kind, Operation
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.node.core.peers.lanes import Lane
 from cluster.raft.events import Transfer
 from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.health import HealthEvent
@@ -329,6 +330,32 @@ def test_writes_wait_for_a_compilation_only_if_a_dead_node_has_been_part_of_a_qu
     reply = world.client(leader.name).call(Kind.SEND, "a", "add", {"amount": 1})
     assert (reply.failure is not None) == (leader_compiles == "before")
     assert code_of(world, "a") == bundle_hash(BUNDLE)
+
+
+@pytest.mark.parametrize("report", ["lost", "repeated", "early"])
+def test_no_old_code_serves_if_a_missed_report_has_completed_a_quorum(report: str) -> None:
+    world, client = started("a", shards=1)
+    leader = world.leader("a")
+    dying, unheard = world.others(leader)
+    leader.core.code.compilations._compile = lambda code_hash: False
+    leader.core.code.compilations.ask = lambda node, code_hash: None
+    if report == "early":
+        leader.receive(unheard.name, Lane.RAFT, CompiledItem(bundle_hash(SECOND), ""))
+        unheard.core.code.compilations._compile = lambda code_hash: False
+    else:
+        world.cut_off(unheard.name, leader.name)
+    deploy(world, client, SECOND)
+    world.run(100)
+    if report == "repeated":
+        world.reconnect()
+        world.run(100)
+    elif report == "lost":
+        leader.core.network.on_disconnected(unheard.name, False, world.now_ms)
+    dying.crash()
+    world.reconnect()
+    world.run(100)
+
+    assert world.client(leader.name).call(Kind.READ, "a").failure is not None
 
 
 def test_documents_that_cannot_be_reverted_stay_until_the_next_deployment() -> None:
