@@ -1,12 +1,12 @@
 """The owner of all paused work of a node: its commands, upgrades, reads, loads and validations.
 
-All runs count against one memory budget. A run within its own limit must succeed, so the budget only delays: the largest run is
-exempt, and other large ones stand still while they exceed it.
+All runs count against one memory budget. A run within its own limit must succeed, and nothing tells in advance what it will
+need. So a node keeps room for one further run at that limit, and a large run that would take that room does not pause. To make
+this rare, large runs stand still in favor of the largest.
 
 Invariants
 - No run waits for another while that one stands still (`stands_still`).
-- The paused runs hold at most the budget, a little for each small run, and what the largest one needs. A run that may
-  not pause comes on top.
+- Apart from small runs, the paused runs hold at most the budget, or memory that the node can spare.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from cluster.documents.fibers import FIBERS, Fiber
 
 SMALL_SHARE: Final = 1 / 32
 """A run with at most this share of the budget is small. It is never delayed, so large runs cannot hold up ordinary ones."""
+OTHERS_SHARE: Final = 1 / 2
+"""The share of the budget for all runs but the largest. The rest lets that one grow."""
 
 
 class PausedWork:
@@ -27,30 +29,34 @@ class PausedWork:
 
     is_finishing: whether the node is blocked until some runs have ended.
     bytes_max: the memory budget.
+    roomy_bytes: the resident memory up to which the node can spare more than the budget.
     """
 
     def __init__(self) -> None:
         self.is_finishing = False
         self.bytes_max = math.inf
+        self.roomy_bytes = 0
 
     @property
     def stands_still(self) -> bool:
         """Whether some runs may get no time slice until the running one ends, so that it must not wait for what they hold."""
         running = FIBERS.current
-        return self.is_finishing or (running is not None and self._exceeds_budget(running.memory_bytes))
+        return self.is_finishing or (running is not None and self._favors_largest(running.memory_bytes))
 
     @property
     def is_full(self) -> bool:
         """Whether a further large run may find no room to pause."""
-        return sum(fiber.memory_bytes for fiber in FIBERS.paused) > self.bytes_max
+        return _held_bytes() > self.bytes_max
 
-    def has_room_for(self, memory_bytes: int) -> bool:
-        """Return whether a run of this size may pause for the first time. Otherwise it ends before another can start."""
-        return self._is_small(memory_bytes) or not self._exceeds_budget(memory_bytes)
+    def has_room_for(self, memory_bytes: int, resident_bytes: int) -> bool:
+        """Return whether the running fiber may pause at this size. Otherwise it continues, so that no other run can start."""
+        if resident_bytes <= self.roomy_bytes or self._is_small(memory_bytes):
+            return True
+        return _held_bytes() + memory_bytes <= self.bytes_max
 
     def choose(self, fibers: Sequence[Fiber]) -> int:
         """Return the position of the first of these paused runs that may have a time slice. There always is one."""
-        if not self._exceeds_budget():
+        if not self._favors_largest():
             return 0
         sizes = [fiber.memory_bytes for fiber in fibers]
         largest = max(sizes)
@@ -74,10 +80,14 @@ class PausedWork:
     def _is_small(self, memory_bytes: int) -> bool:
         return memory_bytes <= SMALL_SHARE * self.bytes_max
 
-    def _exceeds_budget(self, running_bytes: int = 0) -> bool:
+    def _favors_largest(self, running_bytes: int = 0) -> bool:
         sizes = [fiber.memory_bytes for fiber in FIBERS.paused]
         sizes.append(running_bytes)
-        return sum(sizes) - max(sizes) > self.bytes_max
+        return sum(sizes) - max(sizes) > OTHERS_SHARE * self.bytes_max
+
+
+def _held_bytes() -> int:
+    return sum(fiber.memory_bytes for fiber in FIBERS.paused)
 
 
 PAUSED_WORK: Final = PausedWork()

@@ -268,32 +268,62 @@ def test_a_run_is_charged_for_the_memory_of_its_own_slices(process):
     assert start_large(process, 7 * MIB).memory_bytes == 7 * MIB, "it may use the memory that the first has freed"
 
 
-def test_a_large_run_pauses_only_if_the_budget_has_room_for_all_but_the_largest(process):
-    assert start_large(process, 10 * MIB)
+LIMIT = 100 * MIB
+BOUND = 200 * MIB
+
+
+def restart(process, memory_bytes_max):
+    process.preemption.stop()
+    process.preemption.start(memory_bytes_max)
+
+
+def test_on_a_full_node_a_large_run_pauses_only_within_the_budget(process):
+    assert [bool(start_large(process, size * MIB)) for size in (26, 10, 16, 15, 1)] == [False, True, False, True, False]
     assert not PAUSED_WORK.is_full
-    assert start_large(process, 4 * BUDGET)
-    assert PAUSED_WORK.is_full
-    assert [bool(start_large(process, size * MIB)) for size in (16, 15, 1)] == [False, True, False]
     assert start_large(process, MIB // 2), "a small run always pauses"
+    assert PAUSED_WORK.is_full
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
-def test_runs_that_grow_while_paused_share_one_budget_and_all_end(process, seed):
+def test_runs_exceed_the_budget_while_the_node_has_room_for_another_at_its_limit(process):
+    restart(process, BOUND)
+    assert [bool(start_large(process, size * MIB)) for size in (88, 60, 28, 27)] == [False, True, False, True]
+
+
+@pytest.mark.parametrize("seed", seeds(range(8)))
+def test_runs_within_their_limit_all_end_and_keep_the_node_within_its_bound(process, seed):
     source = random.Random(seed)
-    largest = 2 * BUDGET
+    restart(process, BOUND)
+    process.use(LOOK_MS * 1000 // UNIT_US, source.choice((0, 60 * MIB // 200)))
+    process.use(LOOK_MS * 1000 // UNIT_US)
+    peaks = []
+    process.guard.look = lambda frame: peaks.append(process.resident)
+
+    def start():
+        needed = source.choice((LIMIT, source.randrange(LIMIT)))
+        at_once = source.choice((0, 0, source.randrange(needed), needed))
+        return start_large(process, at_once, (needed - at_once) // 400, 400)
+
     small = start_large(process, 0, units=2_000)
-    started = [start_large(process, source.randrange(MIB), source.randrange(largest // 400), 400) for _ in range(12)]
-    waiting = [small, *filter(None, started)]
-    assert len(waiting) > 8
-    peak = 0
-    while waiting:
+    waiting = [small]
+    starts = 12
+    while waiting or starts:
+        if starts and (not waiting or source.random() < 0.05):
+            starts -= 1
+            waiting += filter(None, [start()])
+            continue
         chosen = PAUSED_WORK.choose(waiting)
         assert small not in waiting[:chosen], "a small run is never passed over"
         fiber = waiting.pop(chosen)
         if not FIBERS.resume(fiber):
             waiting.append(fiber)
-        peak = max(peak, process.resident)
-    assert BUDGET < peak < BUDGET + largest + 13 * MIB
+    assert LIMIT < max(peaks) <= BOUND
+
+
+def test_only_the_largest_run_grows_once_the_others_hold_half_of_the_budget(process):
+    fibers = [start_large(process, size * MIB) for size in (6, 9, 6)]
+    assert PAUSED_WORK.choose(fibers) == 0
+    assert start_large(process, MIB)
+    assert PAUSED_WORK.choose(fibers) == 1
 
 
 def test_the_largest_run_waits_for_no_other_while_the_budget_is_exceeded(process):
@@ -305,6 +335,7 @@ def test_the_largest_run_waits_for_no_other_while_the_budget_is_exceeded(process
         process.command(40)
         seen.append(PAUSED_WORK.stands_still)
 
+    restart(process, 10 * BOUND)
     process.finish(paused(work))
     other = start_large(process, 0)
     fiber = paused(work)
