@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable
 from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.session.operations import COMMAND_KINDS, Kind, Operation
+from cluster.ids import Name
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.scheduling.read_scheduler import OPENINGS, VIEWS
@@ -206,7 +207,7 @@ class WaitingReads:
         """Return the number of a document's reads that wait for the scheduler to run one kind of code."""
         return self._deferred(what).count_of(document)
 
-    def _deferred(self, what: str) -> WaitingOperations:
+    def _deferred(self, what: str) -> WaitingOperations[Name]:
         return self._table.row(Obstacle.TURN if what == VIEWS else Obstacle.OPENING)
 
     def defer(self, read: Waiting, *, first: bool = False) -> None:
