@@ -29,7 +29,7 @@ LONGER = {
     "cli/security/token.py:create": 93,
     "cli/shards/recover.py:recover": 138,
     "cli/space/deploy.py:deploy": 91,
-    "cli/space/restore.py:restore": 108,
+    "cli/space/restore.py:restore": 105,
     "cli/space/transfer.py:import_": 114,
     "client/connection/codec.py:encode_frame": 80,
     "client/connection/driver.py:Connection.__init__": 79,

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import textwrap
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Annotated, Any, Final
 
 import typer
 
 from cluster.cli.cluster_calls import AsPrincipal, Cluster, document_of
-from cluster.cli.output import changing, if_json, out, say, table
+from cluster.cli.output import changing, if_json, out, progress, say, table
 from cluster.client import Client
 from cluster.documents.execution.unattended import UNKNOWN
 from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, RejectedError, UnknownFailure
@@ -76,7 +77,9 @@ def failures(
         elif ran or not_run:
             rows = [row for row in rows if row["kind"] == UNKNOWN]
         if actions:
-            await _resolve_all(client, space, rows, {"dismiss": dismiss, "not_run": not_run, "result": ran or ""})
+            order = {"dismiss": dismiss, "not_run": not_run, "result": ran or ""}
+            with progress("resolving", len(rows)) as advance:
+                await _resolve_all(client, space, rows, order, advance)
         return rows
 
     rows = cluster.call(work, who)
@@ -111,7 +114,7 @@ def _row(listed: Any) -> Row:
     }
 
 
-async def _resolve_all(client: Client, space: str, rows: list[Row], order: Row) -> None:
+async def _resolve_all(client: Client, space: str, rows: list[Row], order: Row, advance: Callable[[], None]) -> None:
     """Repeat or dismiss the failures, in order within each document, and add the results to their rows."""
     by_key: dict[str, list[Row]] = {}
     for row in rows:
@@ -122,6 +125,7 @@ async def _resolve_all(client: Client, space: str, rows: list[Row], order: Row) 
         for document in documents:
             for row in document:
                 row |= await _resolve(client, space, row, order)
+                advance()
 
     workers = [asyncio.ensure_future(work()) for _ in range(AT_ONCE)]
     try:

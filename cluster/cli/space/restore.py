@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -18,7 +18,7 @@ from cluster.cli.consent import Consent, Digest
 from cluster.cli.doc.fork import WithAlarms, WithoutAlarms, check_alarm_options, say_alarms_left, say_failures_left, snapshot_at
 from cluster.cli.doc.history import warn
 from cluster.cli.document_plans import Force, Recreate, RecreateErased, accept_some, plan_json, say_planned
-from cluster.cli.output import command, failure_of, if_json, named_file, say
+from cluster.cli.output import command, failure_of, if_json, named_file, progress, say
 from cluster.cli.space.commands import SpaceName, checked_space
 from cluster.cli.space.fork import PAGE
 from cluster.client import Client
@@ -86,12 +86,7 @@ def restore(
     """
     checked_space(name)
     check_alarm_options(with_alarms=with_alarms, without_alarms=without_alarms)
-    if bool(at) == (restored is not None):
-        raise WrongUsage("exactly one of --at and --from is required", state="nothing was sent")
-    if prefix and keys:
-        raise WrongUsage("--prefix and --key are mutually exclusive", state="nothing was sent")
-    if not reason.strip():
-        raise WrongUsage("a restore requires a reason", state="nothing was sent", next_step="--reason TEXT")
+    _check_options(at, restored, prefix, keys, reason)
     named = {document_of(f"{name}/{key}") for key in keys or ()}
     at_ms = moment_ms(at) if at else 0.0
     access = None if restored is None else access_to_node(restored)
@@ -100,7 +95,8 @@ def restore(
     consents = Consents()
     held: dict[DocumentId, Result] = {}
 
-    def report(document: DocumentId, result: Result) -> None:
+    def report(advance: Callable[[], None], document: DocumentId, result: Result) -> None:
+        advance()
         if str(document) in consents.wanted and not dry_run:
             held[document] = result
         else:
@@ -120,7 +116,8 @@ def restore(
             restorer = Restorer(
                 client.admin, reason, thaw, dry_run, with_alarms=with_alarms, without_alarms=without_alarms, consents=consents
             )
-            await restorer.put_back_all(remaining, source, report)
+            with progress("checking" if dry_run else "restoring", len(remaining)) as advance:
+                await restorer.put_back_all(remaining, source, partial(report, advance))
 
     try:
         cluster.call(put_back, who)
@@ -145,6 +142,15 @@ def restore(
     if dry_run:
         say_planned(consents, consent)
     return Exit.NO if counts["failed"] else Exit.DONE
+
+
+def _check_options(at: str, restored: Path | None, prefix: str, keys: list[str] | None, reason: str) -> None:
+    if bool(at) == (restored is not None):
+        raise WrongUsage("exactly one of --at and --from is required", state="nothing was sent")
+    if prefix and keys:
+        raise WrongUsage("--prefix and --key are mutually exclusive", state="nothing was sent")
+    if not reason.strip():
+        raise WrongUsage("a restore requires a reason", state="nothing was sent", next_step="--reason TEXT")
 
 
 class _Results:

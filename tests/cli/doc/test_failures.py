@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.cli import output
 from cluster.cli.doc import failures
 from cluster.errors import DocumentFrozen, HandlerFailed, OutcomeUnknown, PermissionDenied, UnknownFailure
 from cluster.foundation.command_errors import Exit
@@ -32,6 +33,12 @@ def cluster(monkeypatch, tmp_path):
 
 def resolved(cluster):
     return [(each.position.index, each.dismiss) for each in cluster.asked("ResolveFailure")]
+
+
+def test_resolving_shows_its_progress(cluster, monkeypatch):
+    monkeypatch.setattr(output, "LINES_S", 0.0)
+    lines = cluster.moot("doc failures duels --dismiss").err.splitlines()
+    assert [line.partition(", about ")[0] for line in lines] == [f"resolving {done} of 3" for done in (1, 2, 3)]
 
 
 def test_a_listing_describes_each_failure_and_resolves_none(cluster):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.cli import output
 from cluster.cli.space import fork, restore
 from cluster.tools.transfer.restoring import Result
 from tests.cli.printed_rows import rows_in
@@ -19,6 +20,16 @@ def test_a_restore_covers_the_named_keys_or_else_the_listed_ones(monkeypatch, tm
     monkeypatch.setattr(restore, "_from_history", returning(Result("unchanged", alarms_left=1)))
     done = cluster.moot(f"space restore timer --at 2026-01-01T12:00Z --reason mistake {option}")
     assert rows_in(done.out) == [f"timer/{key}: unchanged", "timer: 1 unchanged", LEFT_BEHIND]
+
+
+def test_a_restore_shows_its_progress(monkeypatch, tmp_path):
+    cluster = StubCluster(monkeypatch, tmp_path)
+    cluster.keys = ["ann", "ben"]
+    monkeypatch.setattr(output, "LINES_S", 0.0)
+    monkeypatch.setattr(restore, "_from_history", returning(Result("unchanged")))
+    first, last = cluster.moot("space restore timer --at 2026-01-01T12:00Z --reason mistake").err.splitlines()
+    assert first.startswith("restoring 1 of 2, about ")
+    assert last == "restoring 2 of 2"
 
 
 def test_a_fork_warns_of_the_alarms_that_its_documents_lack(monkeypatch, tmp_path):
