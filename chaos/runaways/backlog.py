@@ -50,11 +50,7 @@ def check(backlog: Backlog) -> None:
     chance = random.Random(backlog.seed)
     cluster = StepCluster(NODES, BundleLoader(), backlog.hook_ms / HOOK_STEPS)
     with cluster.metered():
-        clients = Clients(cluster, partial(bundle_of, subjects.UPGRADE.python, HOOK_STEPS, padded=True))
-        clients.deploy()
-        asyncio.run(play(clients, CAUSES[backlog.cause], DOCUMENTS))
-        cluster.run_until(lambda: _count_upgrades(clients) >= 3, "the first upgrades")
-
+        clients = _start_backlog(cluster, backlog.cause)
         for kind in chance.sample(KINDS, len(KINDS)):
             cluster.run_for(chance.uniform(0, 2 * backlog.hook_ms))
             others = _request(cluster, clients, kind, chance.choice(_outdated(clients))) - 1
@@ -64,6 +60,28 @@ def check(backlog: Backlog) -> None:
         if not _outdated(clients):
             raise Violation("backlog", "the backlog ended before the requests did")
         cluster.run_until(lambda: _count_upgrades(clients) == DOCUMENTS, "the end of the backlog")
+
+
+def measure_share(hook_ms: float, beside: Kind | None) -> float:
+    """Return the share of a single node's time that upgrades get while a client sends such requests, or while none does."""
+    cluster = StepCluster(1, BundleLoader(), hook_ms / HOOK_STEPS)
+    with cluster.metered():
+        clients = _start_backlog(cluster, "query")
+        began_ms = cluster.now_ms
+        before = _count_upgrades(clients)
+        while _count_upgrades(clients) < DOCUMENTS:
+            if beside is not None and _request(cluster, clients, beside, _ARM(1)[0].key) > OVERTAKEN_MAX:
+                raise Violation("backlog", f"a {beside.name.lower()} waited for several batches of upgrades")
+            cluster.run_for(hook_ms)
+        return (DOCUMENTS - before) * hook_ms / (cluster.now_ms - began_ms)
+
+
+def _start_backlog(cluster: StepCluster, cause: str) -> Clients:
+    clients = Clients(cluster, partial(bundle_of, subjects.UPGRADE.python, HOOK_STEPS, padded=True))
+    clients.deploy()
+    asyncio.run(play(clients, CAUSES[cause], DOCUMENTS))
+    cluster.run_until(lambda: _count_upgrades(clients) >= 3, "the first upgrades")
+    return clients
 
 
 def _request(cluster: StepCluster, clients: Clients, kind: Kind, key: str) -> int:

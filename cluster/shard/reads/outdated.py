@@ -1,7 +1,7 @@
 """Finds and upgrades the idle documents whose exports newer code may change. Queries never wait for this.
 
-Every replica indexes an upgraded document again, so the leader requests one small batch at a time, and pauses after each.
-The shards of a node also share one pace (`cluster.shard.scheduling.upgrade_pace`).
+Every replica indexes an upgraded document again, so the leader requests one small batch at a time. While the node has
+clients, it pauses after each. The shards of a node also share one pace (`cluster.shard.scheduling.upgrade_pace`).
 
 Invariant: a batch is requested only when no upgrade of the last one is queued or in flight, so no backlog forms before clients.
 """
@@ -24,7 +24,7 @@ from cluster.shard.model.code.unlisted_code import UnlistedCode
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
-from cluster.shard.scheduling.upgrade_pace import BATCH_MS, batch_size
+from cluster.shard.scheduling.upgrade_pace import BATCH_MS, batch_size, turn_ms
 
 OUTDATED_MAX: Final = 4096
 """The maximum number of outdated documents that the search keeps in memory."""
@@ -38,7 +38,7 @@ BATCH_WEIGHT: Final = 16
 BATCH_TIMEOUT_MS: Final = 250.0
 """The interval at which an unfinished batch is checked. It may have documents whose upgrade has failed or cannot start."""
 PAUSE_FACTOR: Final = 6
-"""The pause after a batch, as a multiple of its duration. The upgrades thus slow down on a busy cluster."""
+"""The pause after a batch, as a multiple of its duration, while the node has clients. A busy cluster thus upgrades slowly."""
 
 
 class UpgradeProgress(NamedTuple):
@@ -92,7 +92,7 @@ class OutdatedDocuments:
         self._batch: list[str] = []
         """The requested documents that are not known to be upgraded."""
         self._booked_ms = 0.0
-        """The work for which the next batch has a turn in the node's pace."""
+        """The length of the next batch's turn in the node's pace."""
         self._requested_ms = 0.0
         self._resumes_ms = 0.0
         self.search()
@@ -166,9 +166,12 @@ class OutdatedDocuments:
         if key not in self._batch:
             return
         self._batch.remove(key)
-        if not self._batch:
-            self._end_batch()
-            self._resumes_ms = now_ms + PAUSE_FACTOR * min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
+        if self._batch:
+            return
+        self._end_batch()
+        self._resumes_ms = now_ms
+        if self._scheduler.has_clients(now_ms):
+            self._resumes_ms += PAUSE_FACTOR * min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
 
     def _end_batch(self) -> None:
         self._batch = []
@@ -190,9 +193,10 @@ class OutdatedDocuments:
         each_ms = self._scheduler.upgrade_ms(self._space.name)
         count = int(min(len(self._keys), self._allowance, BATCH_WEIGHT, batch_size(each_ms)))
         work_ms = count * (BATCH_MS if each_ms is None else each_ms)
-        if work_ms > 2 * self._booked_ms:  # it has no turn, or one that was booked before the cost was known
-            self._booked_ms = work_ms
-            starts_ms = self._scheduler.upgrade_pace.book(now_ms, work_ms)
+        needed_ms = turn_ms(work_ms, has_clients=self._scheduler.has_clients(now_ms))
+        if needed_ms > 2 * self._booked_ms:  # it has no turn, or one from before the cost was known or the clients came
+            self._booked_ms = needed_ms
+            starts_ms = self._scheduler.upgrade_pace.book(now_ms, needed_ms)
             if starts_ms > now_ms:
                 self._resumes_ms = starts_ms
                 return

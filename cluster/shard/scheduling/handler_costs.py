@@ -88,6 +88,10 @@ class HandlerCost:
         """When a full window has room again, even if no run finishes."""
         return self._active_ms + IDLE_MS
 
+    def is_active(self, now_ms: float) -> bool:
+        """Return whether a run has started or finished since the last pause."""
+        return now_ms < self.reopens_ms
+
     def start(self, now_ms: float) -> None:
         """Count a run that was put into a log entry."""
         self.in_flight += 1

@@ -9,6 +9,8 @@ BATCH_MS: Final = 6.0
 """How long the author code of one batch may run. A batch shares a log entry, so no request can overtake a part of it."""
 SHARE: Final = 1 / 5
 """The share of a node's time that the batches get. It is below that of the slow lane, which thus has room for clients."""
+IDLE_SHARE: Final = 2 / 3
+"""Their share while the node serves no client. The first request ends it, and so still meets only one batch."""
 
 
 def batch_size(each_ms: float | None) -> float:
@@ -20,6 +22,13 @@ def batch_size(each_ms: float | None) -> float:
     return max(1, BATCH_MS // each_ms)
 
 
+def turn_ms(work_ms: float, *, has_clients: bool) -> float:
+    """Return how much of the node's time to book for a batch that is expected to take `work_ms`."""
+    if has_clients:
+        return work_ms / SHARE
+    return work_ms / IDLE_SHARE
+
+
 class UpgradePace:
     """A node's timetable for those batches. Shards book their turns in order, and an unused booking expires by itself."""
 
@@ -28,8 +37,8 @@ class UpgradePace:
     def __init__(self) -> None:
         self._free_ms = -math.inf
 
-    def book(self, now_ms: float, work_ms: float) -> float:
-        """Reserve time for a batch that is expected to take `work_ms`, and return when it may start."""
+    def book(self, now_ms: float, duration_ms: float) -> float:
+        """Reserve a turn, and return when it starts."""
         starts_ms = max(now_ms, self._free_ms)
-        self._free_ms = starts_ms + work_ms / SHARE
+        self._free_ms = starts_ms + duration_ms
         return starts_ms

@@ -3,8 +3,10 @@
 import pytest
 
 from chaos.checkers.violation import Violation
-from chaos.runaways.backlog import CAUSES, Backlog, check
+from chaos.runaways.backlog import CAUSES, Backlog, check, measure_share
+from cluster.foundation.session.operations import Kind
 from cluster.shard.apply.upgrades import Upgrades
+from cluster.shard.scheduling.upgrade_pace import SHARE
 from tests.seeds import seeds
 
 pytestmark = pytest.mark.slow
@@ -18,6 +20,15 @@ CHEAP_MS, EXPENSIVE_MS = 20.0, 400.0
 @pytest.mark.parametrize("cause", CAUSES)
 def test_a_request_waits_for_few_upgrades_of_other_documents(cause, hook_ms, seed):
     check(Backlog(cause, hook_ms, seed))
+
+
+def test_upgrades_get_most_of_the_time_of_an_idle_node():
+    assert measure_share(4.0, beside=None) > 1 / 2
+
+
+@pytest.mark.parametrize("kind", [Kind.READ, Kind.SEND], ids=["reads", "writes"])
+def test_upgrades_keep_to_their_share_beside_a_client(kind):
+    assert measure_share(4.0, beside=kind) <= SHARE
 
 
 def test_the_check_notices_a_request_that_loses_its_precedence(monkeypatch):

@@ -13,7 +13,7 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import slice_budget
 from cluster.shard.reads import index_pages, live_queries, outdated, totals
-from cluster.shard.scheduling.upgrade_pace import BATCH_MS, SHARE
+from cluster.shard.scheduling.upgrade_pace import BATCH_MS, IDLE_SHARE, SHARE
 from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -316,6 +316,7 @@ def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(mo
 
     leader.cache.touched = {}
     leader.now_ms += 10
+    leader.reads.scheduler.read_ms = leader.now_ms
     leader.upgrade("a", leader.bundle)
     leader.count()
     assert leader.totals.deadline_ms == leader.now_ms + outdated.PAUSE_FACTOR * 10
@@ -357,6 +358,7 @@ def test_the_shards_of_a_node_take_turns_and_book_again_if_upgrades_turn_out_to_
     leader = Leader("abcd")
     leader.deploy(DOUBLED)
     leader.set_upgrade_ms(None)
+    leader.reads.scheduler.read_ms = leader.now_ms
     shards = [leader.find_outdated() for _ in range(3)]
     for documents in shards:
         documents.begin_round()
@@ -369,6 +371,22 @@ def test_the_shards_of_a_node_take_turns_and_book_again_if_upgrades_turn_out_to_
     assert (shards[2].deadline_ms - shards[1].deadline_ms, list(leader.cache.touched)) == (100 / SHARE, [])
     shards[1].upgrade(shards[1].deadline_ms)
     assert list(leader.cache.touched) == [name("a")]
+
+
+def test_turns_that_were_booked_on_an_idle_node_are_booked_again_once_it_has_clients():
+    leader = Leader("abcd")
+    leader.deploy(DOUBLED)
+    leader.set_upgrade_ms(BATCH_MS)
+    shards = [leader.find_outdated() for _ in range(3)]
+    for documents in shards:
+        documents.begin_round()
+    assert [request_upgrades(leader, documents) for documents in shards] == ["a", "", ""]
+    assert shards[2].deadline_ms - shards[1].deadline_ms == BATCH_MS / IDLE_SHARE
+
+    leader.reads.scheduler.read_ms = leader.now_ms
+    for documents in shards[1:]:
+        documents.upgrade(documents.deadline_ms)
+    assert (shards[2].deadline_ms - shards[1].deadline_ms, list(leader.cache.touched)) == (BATCH_MS / SHARE, [])
 
 
 def test_the_progress_of_upgrades_has_their_total_and_the_time_left():
