@@ -7,6 +7,7 @@ import decimal
 import re
 from collections.abc import Iterator
 from enum import Enum
+from functools import partial
 from itertools import zip_longest
 from types import ModuleType
 from typing import Any, Final
@@ -54,7 +55,9 @@ class Model:
         if last.code is Code.BUDGET or any(len(result.printed) > OUTPUT_MAX for result in results):
             return False
         document = self._copy(before)
-        error = self._run(document, channel, getattr(self._copy(before), self._source.argument))
+        name = self._source.argument
+        argument = self._plain(before.raw(name), self._source.schema.fields[name], is_input=True)
+        error = self._run(document, channel, argument)
         lines = "".join(result.printed for result in results).splitlines()
         if "StoredTwice" in last.error and self._has_aliased:
             return False
@@ -93,29 +96,30 @@ class Model:
             setattr(document, name, self._plain(instance.raw(name), kind))
         return document
 
-    def _plain(self, value: Any, kind: Type) -> Any:
-        """Convert a value of the state to the model's classes."""
+    def _plain(self, value: Any, kind: Type, *, is_input: bool = False) -> Any:
+        """Convert a value of the state to the model's classes. Only the records of an input run their `__post_init__`."""
+        convert = partial(self._plain, is_input=is_input)
         schema, inner = self._source.schema, kind.arguments
         match kind.name:
             case "Optional":
-                return None if value is None else self._plain(value, inner[0])
+                return None if value is None else convert(value, inner[0])
             case "tuple":
-                return tuple(map(self._plain, value, inner))
+                return tuple(map(convert, value, inner))
             case "dict":
-                return {self._plain(key, inner[0]): self._plain(item, inner[1]) for key, item in value.items()}
+                return {convert(key, inner[0]): convert(item, inner[1]) for key, item in value.items()}
             case "list" | "Many" | "OrderedSet":
-                items = [self._plain(item, inner[0]) for item in value]
+                items = [convert(item, inner[0]) for item in value]
                 return items if kind.name == "list" else tuple(items) if kind.name == "Many" else plain.OrderedSet(items)
             case "Table" | "Log":
-                return plain.Table((self._plain(row, inner[0]) for row in value), has_key=kind.name == "Table")
+                return plain.Table((convert(row, inner[0]) for row in value), has_key=kind.name == "Table")
             case "Principal":
                 return plain.Principal(value.agent, value.authority)
             case "Text" | "Tally":
                 return plain.Cell(str(value) if kind.name == "Text" else value.value)
             case name if name in schema.members:
-                members = {member: self._plain(getattr(value, member), each) for member, each in schema.members[name].items()}
+                members = {member: convert(getattr(value, member), each) for member, each in schema.members[name].items()}
                 made = self._names[name](**members)
-                if kind in schema.records:
+                if kind in schema.records and not is_input:
                     vars(made).update(members)  # undoes __post_init__
                 return made
         return self._names[kind.name][value.name] if isinstance(value, Enum) else value
