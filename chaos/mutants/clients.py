@@ -9,6 +9,7 @@ import msgspec
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import only, steady
 from chaos.plans import faults
+from chaos.runaways.backlog import Backlog
 from chaos.runaways.cells import Cell
 from chaos.sim.claims import has_claims
 from chaos.sim.guests import has_guests
@@ -27,6 +28,7 @@ from cluster.foundation.session.steering import Steering
 from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
+from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.proposals.admission import Admission, IncomingOperations, ShedCommand
 from cluster.shard.proposals.connections import Connections, _key_of
 from cluster.shard.reads.fanout import Fanout
@@ -142,6 +144,15 @@ def refused_commands_run(patch: Patch) -> None:
 )
 def no_slow_start(patch: Patch) -> None:
     patch.set(HandlerCost, "room", lambda cost, now_ms: 1 << 30)
+
+
+@mutant(
+    "an upgrade that a request waits for queues behind the background upgrades",
+    checker="backlog",
+    cell=Backlog("watches", hook_ms=400.0, seed=0),
+)
+def awaited_upgrade_not_preferred(patch: Patch) -> None:
+    patch.set(Upgrades, "take_awaited", lambda *_: False)
 
 
 @mutant(

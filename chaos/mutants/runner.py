@@ -3,7 +3,7 @@
 A seed catches a mutant if it fails with the mutant and passes without it. A seed that fails both ways indicates a real bug: the
 result lists it under `sick`, and the hunt continues. The budget counts events, so the verdict does not depend on the machine.
 
-A mutant that names a case of `chaos/privacy/` or a cell of `chaos/runaways/` runs there instead.
+A mutant that names a case of `chaos/privacy/` or a cell or backlog of `chaos/runaways/` runs there instead.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any, NamedTuple
 
+from chaos.checkers.violation import Violation
 from chaos.mutants import CATALOGUE
 from chaos.mutants.mutant import Mutant
 from chaos.privacy.matrix import Matrix
+from chaos.runaways import backlog
 from chaos.runaways.cells import Cell
 from chaos.runaways.simulation import measure
 from chaos.sim.batch import Suite
@@ -136,11 +138,23 @@ def _try_case(mutant: Mutant, seed: int) -> _Trial:
     return _Trial(seed, checker, what, plain.failures[0].report if plain.failures else "")
 
 
-def _try_cell(mutant: Mutant, cell: Cell, seed: int) -> _Trial:
+def _try_cell(mutant: Mutant, cell: Cell | backlog.Backlog, seed: int) -> _Trial:
     """Cells are deterministic, so the seed is only reported."""
     with mutant.planted():
-        problem = measure(cell, nodes=3).problem
-    return _Trial(seed, "runaways", problem, measure(cell, nodes=3).problem)
+        checker, problem = _judge_cell(cell)
+    _, control = _judge_cell(cell)
+    return _Trial(seed, checker, problem, control)
+
+
+def _judge_cell(cell: Cell | backlog.Backlog) -> tuple[str, str]:
+    """Return the checker that fails and its message, which is empty if the cell passes."""
+    if isinstance(cell, Cell):
+        return "runaways", measure(cell, nodes=3).problem
+    try:
+        backlog.check(cell)
+    except Violation as violation:
+        return violation.checker, violation.what
+    return "", ""
 
 
 @lru_cache(VERDICTS_KEPT)

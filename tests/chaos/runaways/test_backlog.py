@@ -2,10 +2,9 @@
 
 import pytest
 
-from chaos.checkers.violation import Violation
+from chaos.mutants.runner import hunt
 from chaos.runaways.backlog import CAUSES, Backlog, check, measure_share
 from cluster.foundation.session.operations import Kind
-from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.scheduling.upgrade_pace import SHARE
 from tests.seeds import seeds
 
@@ -31,7 +30,7 @@ def test_upgrades_keep_to_their_share_beside_a_client(kind):
     assert measure_share(4.0, beside=kind) <= SHARE
 
 
-def test_the_check_notices_a_request_that_loses_its_precedence(monkeypatch):
-    monkeypatch.setattr(Upgrades, "take_awaited", lambda *_: False)
-    with pytest.raises(Violation, match="waited for the upgrades"):
-        check(Backlog("watches", EXPENSIVE_MS, seed=0))
+def test_the_check_notices_a_request_that_loses_its_precedence():
+    result = hunt("awaited_upgrade_not_preferred")
+    assert result.caught, result
+    assert "waited for the upgrades" in result.what
