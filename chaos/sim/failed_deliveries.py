@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from chaos.plans.faults import SAFETY_MS
-from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import NodeId, ShardId
 from cluster.node.core.containment import Containment
 
@@ -57,13 +56,8 @@ class FailedDeliveries:
         )
         self._is_armed = scenario.sites and all(plan is None for plan in plans) and self._source.random() < SHARE
 
-    def strike(self, node: SimulatedNode, events: list[Reply | Delta]) -> None:
-        """Called before a delivery. Sometimes raises FailedDelivery.
-
-        Deliveries with errors are spared, because a node reports a failed stream or the end of a watch only once.
-        """
-        if any(event.failure is not None for event in events):
-            return
+    def strike(self, node: SimulatedNode) -> None:
+        """Called before a delivery. Sometimes raises FailedDelivery."""
         world = self._world
         if self._is_armed and 0 < world.began_ms <= world.now_ms < world.began_ms + SAFETY_MS and self._source.random() < FAILS:
             world.marks["deliveries_failed"] += 1

@@ -226,7 +226,7 @@ class _NodeStream:
         self._number = node.open_stream(self._checked)
 
     def _checked(self, events: list[Reply | Delta]) -> None:
-        self._node.world.failed_deliveries.strike(self._node, events)
+        self._node.world.failed_deliveries.strike(self._node)
         for event in events:
             if isinstance(event, Reply):
                 self._owed[event.id] -= 1

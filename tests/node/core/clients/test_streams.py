@@ -358,6 +358,31 @@ def test_a_failed_stream_ends_its_watches_and_answers_each_operation_in_hand_onc
     reporter.connection_failed.assert_called_once_with(None, error)
 
 
+@pytest.mark.parametrize("is_open", [True, False], ids=["ended", "refused"])
+@pytest.mark.parametrize("leader", ["n0", "n1"], ids=["local", "remote"])
+def test_the_end_of_a_watch_is_repeated_a_bounded_number_of_times_while_deliveries_fail(node, leader, is_open):
+    node.context.containment.reporter = Mock()
+    if leader == "n0":
+        node.core.replicas[1] = Mock(leads=True, health=Mock(failed=""))
+    stream = node.streams.open()
+    for _ in range(2):  # each failure has its own repeats
+        node.submit(stream, node.build(1, Kind.WATCH))
+        if is_open:
+            node.respond(leader, stream, Reply(1))
+            node.take_events(stream)
+            node.respond(leader, stream, Delta(1, 0, 0, 0, 0, failure=refuse("NOT_FOUND")))
+        else:
+            node.respond(leader, stream, Reply(1, failure=refuse("NOT_FOUND")))
+        events = node.take_events(stream)
+        assert summarize(events) == [(1, "NOT_FOUND")]
+
+        for expected in [[(1, "UNAVAILABLE")]] * (1 + streams.REPORT_REPEATS_MAX) + [[]]:
+            node.streams.fail(stream, RuntimeError(), events)
+            events = node.take_events(stream)
+            assert summarize(events) == expected
+            assert all(isinstance(event, Delta) == is_open for event in events)
+
+
 def test_presence_is_forwarded_at_most_once_per_interval_and_the_latest_value_is_never_lost(node):
     stream = start_watch(node)
 
