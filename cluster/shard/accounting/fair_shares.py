@@ -108,14 +108,17 @@ class FairShareAccounting:
     clock: monotonic milliseconds.
     began_ms: when the node started to apply the current entry.
     ran: the commands that the current entry executed, grouped by document. Set only if this node leads the entry's shard.
+    payer_changed_ms: when the commands of one payer were last charged after those of another.
     """
 
-    __slots__ = ("_spaces", "_tidy_at", "began_ms", "clock", "ran")
+    __slots__ = ("_payer", "_spaces", "_tidy_at", "began_ms", "clock", "payer_changed_ms", "ran")
 
     def __init__(self, clock: Callable[[], float] = float) -> None:
         self.clock = clock
         self.began_ms = 0.0
         self.ran: list[tuple[LiveDocument, ExecutedBatch]] = NO_ITEMS
+        self.payer_changed_ms = -math.inf
+        self._payer: tuple[str, str] | None = None
         self._spaces: dict[str, SpaceAccount] = {}
         self._tidy_at = KNOWN_MIN
 
@@ -160,6 +163,9 @@ class FairShareAccounting:
             account.floor_ms = STEP_MS_MIN * steps / commands if steps > CHEAP_STEPS_MAX * commands else 0.0
             account.charge(now_ms, cost_ms)
             by_space[space] = by_space.get(space, 0.0) + cost_ms
+            if self._payer not in (None, (space_name, principal)):
+                self.payer_changed_ms = now_ms
+            self._payer = (space_name, principal)
 
         for space, cost_ms in by_space.items():
             space.charge(now_ms, cost_ms)

@@ -2,7 +2,8 @@
 
 Under light load, commands bypass the queue. Otherwise they are queued by space and payer. Each entry gets one time slice of
 work, taken first from the space that has used the least of the node's time recently, and within that space from the payer that
-has used the least. A single message therefore waits for one slice, not for another client's whole backlog.
+has used the least. A single message therefore waits for one slice, not for another client's whole backlog. With
+preemption, one payer gets only a portion of that slice while the node has other clients.
 
 A command that gets no clearance (`cluster.shard.scheduling.clearances`) moves to a suspended flow for its principal and
 document. The principal's commands for other documents can then overtake it.
@@ -21,12 +22,13 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable
 from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from cluster.documents.fibers import FIBERS
 from cluster.documents.http.webhooks import webhook_of
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
@@ -42,6 +44,11 @@ SLICE_MS: Final = EXPENSIVE_MS
 """The work budget of one batch, which a single long command may exceed. The batcher may divide it into several entries.
 
 The next batch is proposed while this one is applied.
+"""
+PORTION_MS: Final = 5.0
+"""The measured time of one payer's commands in a batch, while the node has other clients. It covers at least one command.
+
+Like the time slice of a paused run, it is what those clients wait for. A lone client keeps the more efficient large batches.
 """
 CHEAP_MS: Final = 1.0
 CHEAP_SHARE: Final = 0.25
@@ -251,20 +258,33 @@ class Admission:
     def lets_through(self, arrived: IncomingOperations, applied: LogIndex) -> bool:
         """Return whether these commands may bypass the queue, because the next `take` would return all of them anyway.
 
-        That holds if no command is queued, all are expected to be cheap, and together they fit into a slice.
+        That holds if no command is queued, all are expected to be cheap, and they fit into a slice and their portions.
         """
         if self._queue or not self._has_room(applied):
             return False
         work_ms = 0.0
+        counts: defaultdict[tuple[str, str], int] = defaultdict(int)
         estimate = self._scheduler.shares.estimate_ms
         for _, operations in arrived:
             for payer, group in groupby(operations, _payer):
                 each_ms = estimate(*payer)
-                work_ms += CHEAP_SHARE * each_ms * len(list(group))
+                count = len(list(group))
+                counts[payer] += count
+                work_ms += CHEAP_SHARE * each_ms * count
                 if each_ms >= CHEAP_MS or work_ms > SLICE_MS:
                     return False
+        if any(count > 1 and count > self._portion(*payer) for payer, count in counts.items()):
+            return False
         self._taken_ms = work_ms
         return True
+
+    def _portion(self, space: str, principal: str) -> int:
+        """Return how many commands of one payer a batch may have."""
+        scheduler = self._scheduler
+        each_ms = scheduler.shares.measured_ms(space, principal)
+        if not (each_ms and FIBERS.enabled and scheduler.is_shared):
+            return COMMANDS_MAX
+        return max(1, int(PORTION_MS / each_ms))
 
     def add(self, arrived: IncomingOperations, now_ms: float, jobs: Iterable[Job] = ()) -> None:
         """Enqueue new commands."""
@@ -422,6 +442,7 @@ class Admission:
         """Dequeue the commands for the next entry."""
         taken = AdmittedBatch([], [])
         rooms: dict[HandlerCost, int] = {}
+        portions: dict[Account, int] = {}
         due = self._due
         self._due = None
         self._overtook = due is not None
@@ -441,7 +462,11 @@ class Admission:
             if self._taken_ms and self._taken_ms + each_ms > SLICE_MS:
                 self._due = flow  # otherwise cheap commands could starve it
                 break
-            self._take_turn(flow, each_ms, taken.arrived, now_ms)
+            if flow.account not in portions:
+                portions[flow.account] = self._portion(flow.space, flow.principal)
+            if not portions[flow.account]:
+                break  # the other flows have used more time, so they must not overtake it
+            portions[flow.account] -= self._take_turn(flow, each_ms, portions[flow.account], taken.arrived, now_ms)
         return taken
 
     def _take_jobs(self, flow: _Jobs, rooms: dict[HandlerCost, int], taken: list[Job], now_ms: float) -> None:
@@ -460,10 +485,10 @@ class Admission:
         else:
             self._remove(flow)
 
-    def _take_turn(self, flow: _Commands, each_ms: float, taken: IncomingOperations, now_ms: float) -> None:
-        """Move one quantum of a flow's commands to `taken`."""
+    def _take_turn(self, flow: _Commands, each_ms: float, count_max: int, taken: IncomingOperations, now_ms: float) -> int:
+        """Move one quantum of a flow's commands to `taken`, and return their number."""
         number, stream, operations = flow.batches.popleft()
-        count = max(1, int(TURN_MS / each_ms))
+        count = min(max(1, int(TURN_MS / each_ms)), count_max)
         if len(operations) > count:
             flow.batches.appendleft((number, stream, operations[count:]))
             operations = operations[:count]
@@ -480,6 +505,7 @@ class Admission:
         if len(operations) > counted:
             self._queue.precharge(flow, now_ms, each_ms * (len(operations) - counted))
         self._count(flow, dequeued, -1)
+        return len(operations)
 
     def _joins_waiting(self, number: int, stream: StreamKey, operation: Operation) -> bool:
         """Move a command behind its principal's earlier commands for the same document, if there are any."""

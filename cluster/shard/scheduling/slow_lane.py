@@ -42,6 +42,7 @@ class SlowLane:
         "_read",
         "_reserved",
         "_usage",
+        "space_changed_ms",
     )
 
     def __init__(self) -> None:
@@ -55,10 +56,14 @@ class SlowLane:
         self._cheap: Name | None = None
         self._cheap_ms = self._cheap_before_ms = -math.inf
         """The last cheap run in the document `_cheap`, and in any other document."""
+        self.space_changed_ms = -math.inf
+        """When a cheap run last followed one in another space."""
 
     def note_cheap(self, document: Name, now_ms: float) -> None:
         """Record that a cheap run has been requested or has ended."""
         if document != self._cheap:
+            if self._cheap and self._cheap[0] != document[0]:
+                self.space_changed_ms = now_ms
             self._cheap = document
             self._cheap_before_ms = self._cheap_ms
         self._cheap_ms = now_ms

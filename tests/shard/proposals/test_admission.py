@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 import pytest
 from msgspec.structs import replace
 
+from cluster.documents.fibers import FIBERS
 from cluster.foundation.session.client_events import OVERLOADED_MS
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import LogIndex, NodeId, ShardId, Term
@@ -21,6 +22,7 @@ from cluster.shard.proposals.admission import (
     LOOK_MS,
     PATIENCE_MS,
     PAYLOADS_BYTES_MAX,
+    PORTION_MS,
     RETRY_MS_MAX,
     SLICE_MS,
     SLOW_MS,
@@ -32,6 +34,7 @@ from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightEntry, 
 from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.handler_costs import HandlerCost
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.scheduling.slow_lane import ACTIVE_MS
 from tests.seeds import seeds
 
 ROUND_MS = 5.0
@@ -52,6 +55,7 @@ class Leader:
         self.batches_max = COMMANDS_MAX
         """An entry takes no more, as if they were large."""
         scheduler = Scheduler(clock=lambda: self.now_ms)
+        self.scheduler = scheduler
         self.shares = scheduler.shares
         self.admission = Admission(scheduler, ShardId(1))
         self.entries: list[list[Operation]] = []
@@ -451,6 +455,67 @@ def test_no_command_bypasses_a_queued_one():
     leader.finish()
     leader.send("ann")
     assert not leader.admission.lets_through([((NodeId("n1"), 1), [command(2, "ann")])], LogIndex(1))
+
+
+BURST_MS = 0.3
+"""The cost of one command of a burst."""
+PORTION = int(PORTION_MS / BURST_MS)
+
+
+@pytest.fixture
+def bursting(monkeypatch):
+    monkeypatch.setattr(FIBERS, "enabled", True)
+    leader = Leader({"greedy": BURST_MS})
+    leader.send("greedy")
+    leader.finish()
+    return leader
+
+
+def largest_batch_of_a_burst(leader):
+    arrived = [((NodeId("n1"), 1), [command(number, "greedy")]) for number in range(2 * PORTION)]
+    bypasses = leader.admission.lets_through(arrived, LogIndex(len(leader.entries)))
+    leader.send("greedy", 10 * PORTION)
+    leader.finish()
+    largest = max(map(len, leader.entries))
+    assert bypasses == (largest > PORTION)
+    return largest
+
+
+def other_principal(leader):
+    leader.send("ann")
+    leader.finish()
+
+
+def other_space(leader):
+    """Its shard is calm, and so charges nobody."""
+    for space in ("chat", "shop"):
+        leader.scheduler.lane.note_cheap((space, "lobby"), leader.now_ms)
+
+
+def reader(leader):
+    leader.scheduler.read_ms = leader.now_ms
+
+
+@pytest.mark.parametrize("neighbour", [other_principal, other_space, reader])
+def test_a_burst_gets_small_batches_only_while_the_node_has_other_clients(bursting, neighbour):
+    neighbour(bursting)
+    assert largest_batch_of_a_burst(bursting) == PORTION
+    bursting.now_ms += ACTIVE_MS
+    assert largest_batch_of_a_burst(bursting) == 10 * PORTION
+
+
+def test_the_documents_of_a_lone_client_are_not_its_neighbours(bursting):
+    for key in "abc":
+        bursting.scheduler.lane.note_cheap(("chat", key), bursting.now_ms)
+    assert largest_batch_of_a_burst(bursting) == 10 * PORTION
+
+
+def test_many_clients_with_few_commands_each_share_a_large_batch(bursting):
+    other_principal(bursting)
+    for user in range(100):
+        bursting.send(f"u{user}", 3)
+    bursting.finish()
+    assert len(bursting.entries[-1]) == 300
 
 
 def make_job(key: str, number: int = 0) -> Job:
