@@ -50,7 +50,7 @@ async def test_a_space_is_deleted_only_after_confirmation(live: LiveCluster) -> 
     async with live.client(principal="ann@acme") as ann:
         room = ann.document("doomed", "lobby")
         await room.create({"title": "tea"})
-        assert (await moot_prints(live, "space", "delete", "doomed")).code == Exit.USAGE
+        assert (await moot_prints(live, "space", "delete", "doomed")).code == Exit.REFUSED
         async with room.watch() as watch:
             await anext(watch)
             done = await moot_prints(live, "space", "delete", "doomed", "--yes", "--json")

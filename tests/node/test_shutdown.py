@@ -31,9 +31,15 @@ Step = tuple[type, str]
 HTTP: list[Step] = [(HttpGateway, "stop"), (HttpServer, "stop")]
 """The HTTP gateway, then the metrics server."""
 CLIENTS: list[Step] = [(Gateway, "stop"), (NodeGossip, "stop")]
-PEERS: list[Step] = [(CodeAnalysis, "stop"), (NodeLoop, "stop"), (TcpPeerTransport, "stop"), (Watchdog, "stop")]
+PEERS: list[Step] = [(CodeAnalysis, "stop"), (NodeLoop, "stop"), (TcpPeerTransport, "stop")]
 MARK_CLEAN: list[Step] = [(PowerLossDetector, "record_shutdown")]
-FILES: list[Step] = [(RocksEngine, "close"), (RunawayGuard, "uninstall"), (StuckReads, "close"), (PageMarker, "close")]
+FILES: list[Step] = [
+    (Watchdog, "stop"),
+    (RocksEngine, "close"),
+    (RunawayGuard, "uninstall"),
+    (StuckReads, "close"),
+    (PageMarker, "close"),
+]
 EVERYTHING = HTTP + CLIENTS + PEERS + MARK_CLEAN + FILES
 
 
@@ -90,13 +96,13 @@ async def test_a_failed_start_releases_everything_and_marks_nothing_clean(
 
 
 async def test_a_failed_shutdown_is_not_marked_clean(node: Node, steps: list[Step], monkeypatch: pytest.MonkeyPatch) -> None:
-    stop = Watchdog.stop
+    stop = TcpPeerTransport.stop
 
-    def stop_and_fail(watchdog: Watchdog) -> None:
-        stop(watchdog)
+    async def stop_and_fail(transport: TcpPeerTransport) -> None:
+        await stop(transport)
         raise Unavailable("refused by the test")
 
-    monkeypatch.setattr(Watchdog, "stop", stop_and_fail)
+    monkeypatch.setattr(TcpPeerTransport, "stop", stop_and_fail)
     await node.start()
     steps.clear()
     with pytest.raises(Unavailable):

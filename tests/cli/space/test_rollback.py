@@ -172,8 +172,11 @@ async def check_converted_values_stay_converted(space):
 
     assert not (await space.node.json(f"space rollback {space.name} --force"))["returns"]
     files = [{"path": "notes.py", "content": code(1, "a").encode()}]
-    with pytest.raises(InvalidBundle, match="keep that hook"):  # a new plan would replace the record of the rollback
-        await space.node.member.admin("DeploySpace", space=space.name, files=files, plan={"percent": 1})
+    again = await space.node.member.admin("DeploySpace", space=space.name, files=files, plan={"percent": 1})
+    assert not again.changed, "a new plan would replace the record of the rollback"
+    files = [{"path": "notes.py", "content": code(3, "a").encode()}]
+    with pytest.raises(InvalidBundle, match="keep that hook"):
+        await space.node.member.admin("DeploySpace", space=space.name, files=files)
 
 
 async def check_an_export_carries_the_cancellation(space):

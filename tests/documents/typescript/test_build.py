@@ -69,7 +69,7 @@ def test_a_document_deletes_itself_or_expires(installed: Path) -> None:
     ann.create()
     room.advance(timedelta(minutes=59))
     assert ann.view() == {}
-    room.advance(timedelta(minutes=1))
+    room.advance(timedelta(minutes=67))  # a read restarts the period, and adds a tenth
     with pytest.raises(DocumentDeleted):
         ann.view()
 

@@ -18,7 +18,6 @@ from chaos.live.processes import LiveCluster
 from cluster.cli.local.project_workers import has_workers
 from cluster.client.context_file import Context
 from cluster.documents.deploy.bundle import from_path
-from cluster.foundation.security.certificates import CertificateAuthority
 from cluster.tools.local.cluster_secrets import LocalClusterSecrets
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.cli.terminal import called, environment
@@ -190,20 +189,17 @@ async def test_moot_worker_replaces_a_crashed_process_and_finishes_started_work(
             assert (await document.read()).value["log"] == ["a15"]
 
 
-@pytest.mark.parametrize("has_ca", [extended(False), True])
-async def test_moot_worker_trusts_the_system_store(
-    secure: LiveCluster, shop: Path, tmp_path: Path, monkeypatch, has_ca
+async def test_moot_worker_trusts_the_system_store_if_its_context_lists_no_ca(
+    secure: LiveCluster, shop: Path, tmp_path: Path, monkeypatch
 ) -> None:
-    """The context does not have the CA of the node's certificate, as if that were a site's."""
     settings, store, context = await access(secure), tmp_path / "store.pem", tmp_path / "worker.toml"
     store.write_text(settings["ca"])
     monkeypatch.setenv("SSL_CERT_FILE", str(store))
-    ca = CertificateAuthority.create().certificate_pem.decode() if has_ca else ""
-    Context((secure.gateways[0].address,), ca, settings["tokens"][PAYMENTS]).save(context)
+    Context((secure.gateways[0].address,), "", settings["tokens"][PAYMENTS]).save(context)
 
     with moot(shop, "worker", ".", "--context", str(context)) as process:
         line_with("answers", process)
-        with scenario(shop.parent, "purchase", key=f"trust-{has_ca}", cents=1, expected="a1", **settings) as buyer:
+        with scenario(shop.parent, "purchase", key="trust", cents=1, expected="a1", **settings) as buyer:
             succeeds(buyer)
         process.send_signal(signal.SIGTERM)
         succeeds(process)

@@ -37,7 +37,7 @@ async def test_every_setting_arrives_or_is_named_with_a_command_that_works(tmp_p
         for each in listed:
             if each.name != "code":  # it needs a secure cluster
                 value = VALUES.get(each.name, each.usual if each.usual.isdecimal() else 1)
-                await moot(f"space settings site --set {each.name}={value}")
+                await moot(f"space settings site --set {each.name}={value} --drop-history")
         wanted = await settings_of(client.admin, "site")
         assert len(wanted) == len(listed) - 1
         await moot("space export site site.jsonl")

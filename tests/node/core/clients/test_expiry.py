@@ -198,12 +198,13 @@ def test_expired_rooms_leave_nothing_behind(in_full: bool) -> None:
 def test_a_feed_continues_across_a_purge() -> None:
     world, client = started()
     client.result(Kind.CREATE, "room", space=SPACE)
+    client.result(Kind.CREATE, "lobby", space=SPACE)
     after, values = "", []
     for second in range(14):
         page = client.result(Kind.QUERY, "", "Parties", msgspec.json.encode(after), space=SPACE)
         after = page["after"]
-        values += [change["value"] for change in page["changes"]]
+        values += [change["value"] for change in page["changes"] if change["document"] == "room"]
         if second == 0:  # the message's result changes the tombstone, but not the feed
-            client.result(Kind.SEND, "room", "finish", {"to": "nobody"}, space=SPACE)
+            client.result(Kind.SEND, "room", "finish", {"to": "lobby"}, space=SPACE)
         world.run(1_000)
     assert (values, caches(world)[0].floor(SPACE).epoch) == ([{"cheers": 0}, None], 1)

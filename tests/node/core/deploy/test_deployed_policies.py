@@ -305,9 +305,9 @@ def test_no_command_of_the_leader_shares_an_entry_with_an_upgrade(kind):
     replica = world.leader("a", "profile").core.replicas[1]
     code_hash = replica.cache.get("profile", "a").code_hash
     job = Job(LogCommand(CommandKind[kind], "profile", "a", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, code_hash))
-    permits = replica.proposer._get_permits()
-    permits.begin(world.now_ms)
-    result = replica.proposer.batcher.make_entries([], world.wall_ms, ReadyBuilder(), [job], permits)
+    clearances = replica.proposer._get_clearances()
+    clearances.begin(world.now_ms)
+    result = replica.proposer.batcher.make_entries([], world.wall_ms, ReadyBuilder(), [job], clearances)
     assert [each.kind for _, _, commands in result.entries for each in commands] == [CommandKind.UPGRADE]
     assert [waiting for _, waiting, _ in result.waiting] == [job]
 
