@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import reduce
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from cluster.documents.declaration.compatibility import field_source, plan_migration
 from cluster.documents.declaration.declaration import Declaration
@@ -27,12 +27,14 @@ from cluster.documents.state.conversion import (
     value_types,
 )
 from cluster.documents.state.types import MembersType
+from cluster.documents.state.values.record import RecordType
 
 _Owner = tuple[str, str]
 """The names of a record class before and after a step. Both are empty for the document."""
 _Names = dict[str, str]
 """The old name of each name that a rename affects, or "" if it has none. Every other name stands for itself."""
 _Step = dict[_Owner, _Names]
+_StepOf = Callable[[Declaration, Declaration], _Step]
 
 
 class _Class(NamedTuple):
@@ -40,6 +42,7 @@ class _Class(NamedTuple):
 
     declared: the source of each new field according to the new version's `was` options.
     required: the new fields that have no default.
+    announced: the `was` options that the new version does not merely repeat.
     """
 
     owner: _Owner
@@ -47,6 +50,7 @@ class _Class(NamedTuple):
     new: dict[str, StateType]
     declared: dict[str, str]
     required: Set[str]
+    announced: dict[str, str]
 
 
 def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -> Renames:
@@ -56,14 +60,15 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
     """
     if len(back) == len(forward) == 1:
         return {}
-    renamed = _along(back, forward, _step)
-    unbroken = _along(back, forward, _strict_step)
+    renamed = _along(back, forward, _step, _step)
+    unbroken = _along(back, forward, _strict_step, _strict_step)
+    recovered = _along(back, forward, _step, _recovering_step)
 
     found = {}
     for each in _classes(back[0], forward[-1], renamed):
         if each.owner not in renamed:
             continue
-        if differing := _corrections(each, renamed[each.owner], unbroken[each.owner], advances=len(forward) > 1):
+        if differing := _corrections(each, renamed[each.owner], unbroken[each.owner], recovered[each.owner]):
             found[owner_of(*each.owner)] = differing
     return found
 
@@ -78,12 +83,10 @@ def continued_fields(old: Declaration, new: Declaration) -> dict[str, str]:
     return {name: source for name, source in moved_fields(kept) if not name.startswith("-")}
 
 
-def _along(
-    back: Sequence[Declaration], forward: Sequence[Declaration], step: Callable[[Declaration, Declaration], _Step]
-) -> _Step:
-    """Join the steps of a route."""
-    steps = [_reverse(step(earlier, later)) for later, earlier in itertools.pairwise(back)]
-    steps += [step(earlier, later) for earlier, later in itertools.pairwise(forward)]
+def _along(back: Sequence[Declaration], forward: Sequence[Declaration], undone: _StepOf, taken: _StepOf) -> _Step:
+    """Join the steps of a route: those that are `undone` on the way back, and those that are `taken` forward."""
+    steps = [_reverse(undone(earlier, later)) for later, earlier in itertools.pairwise(back)]
+    steps += [taken(earlier, later) for earlier, later in itertools.pairwise(forward)]
     return reduce(_join, steps)
 
 
@@ -143,21 +146,19 @@ def _without(each: _Class, names: Mapping[str, str], lost: Set[tuple[str, str]])
     return {name: source for name, source in kept.items() if source or each.declared[name] in each.old}
 
 
-def _corrections(each: _Class, renamed: _Names, unbroken: _Names, *, advances: bool) -> _Names:
+def _corrections(each: _Class, renamed: _Names, unbroken: _Names, recovered: _Names) -> _Names:
     """Return the sources that differ from the declared ones.
 
-    A field that exists on the whole route keeps its source. Any other field takes the dropped field that its `was` names, or
-    else the dropped field of its own name.
-
-    advances: whether the route ends with a step forward. Only then can `was` name a field that an earlier step dropped.
+    A field that exists on the whole route keeps its source. Any other field takes the dropped field that its `was` has named,
+    or else the dropped field of its own name.
     """
     declared = {name: source if source in each.old else "" for name, source in each.declared.items()}
-    recovered = {name: source for name, source in declared.items() if advances and source != name}
     namesakes = {name: renamed.get(name, name) for name in each.new}
+    named = {name: recovered[name] for name in each.new if recovered.get(name, namesakes[name]) != namesakes[name]}
 
     sources: _Names = {}
     taken: set[str] = set()
-    for candidates in (unbroken, recovered, namesakes):
+    for candidates in (unbroken, named, namesakes):
         for name, source in candidates.items():
             if name not in sources and source in each.old and source not in taken:
                 sources[name] = source
@@ -181,6 +182,14 @@ def _strict_step(old: Declaration, new: Declaration) -> _Step:
     for each in _classes(old, new, {}):
         kept = {name: name if name in each.old else "" for name in each.new}
         step[each.owner] = dict.fromkeys(each.old, "") | kept | step[each.owner]
+    return step
+
+
+def _recovering_step(old: Declaration, new: Declaration) -> _Step:
+    """Like `_step`, but a new `was` that names no field of `old` refers to the last field that had that name."""
+    step = _step(old, new)
+    for each in _classes(old, new, {}):
+        step[each.owner] |= {name: was for name, was in each.announced.items() if was not in each.old}
     return step
 
 
@@ -211,6 +220,7 @@ def _classes(old: Declaration, new: Declaration, step: _Step) -> Iterator[_Class
         {name: spec.type for name, spec in new.fields.items()},
         {name: field_source(old, new, name) for name in new.fields},
         {name for name, spec in new.fields.items() if not spec.has_default},
+        _announced(old.fields, new.fields),
     )
     yield document
 
@@ -224,13 +234,18 @@ def _classes(old: Declaration, new: Declaration, step: _Step) -> Iterator[_Class
 
         if isinstance(before, MembersType) and isinstance(after, MembersType):
             declared = {name: source_of(before, after, name) for name in after.fields}
-            record = _Class(
-                (before.name, after.name), before.fields, after.fields, declared, after.fields.keys() - after.defaults
-            )
+            required = after.fields.keys() - after.defaults
+            options = [kind.options if isinstance(kind, RecordType) else {} for kind in (before, after)]
+            record = _Class((before.name, after.name), before.fields, after.fields, declared, required, _announced(*options))
             yield record
             pending += _carried(record, step)
         else:
             pending += zip(value_types(before), value_types(after), strict=False)
+
+
+def _announced(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, str]:
+    """Return the `was` options that differ from those of the old fields, given the options of both versions by field."""
+    return {name: each.was for name, each in new.items() if each.was and (name not in old or old[name].was != each.was)}
 
 
 def _carried(each: _Class, step: _Step) -> Iterator[tuple[StateType, StateType]]:
