@@ -11,6 +11,7 @@ roles.py            the verdicts of other documents' policies that a replay assu
 cursor.py           seeks forward and backward in a history
 dropped_values.py   recovers the values that an upgrade dropped, as a patch to the current state
 later_writes.py     finds the values that have been written since an upgrade (internal)
+migrated_states.py  takes an old state to the current code, through the hooks that concern its dropped values (internal)
 shadow.py           replays a history with new code and compares it with the old code
 audit.py            checks that a secret did not leak to a viewer, by changing the secret and comparing the views
 what_if.py          replays a history in which one command has a different payload

@@ -1,6 +1,6 @@
 """Recovers the values that a document upgrade dropped, using the document's history.
 
-The state before that upgrade is migrated directly to the current code, following the renames of the code in between.
+The state before that upgrade is migrated to the current code, following the renames and hooks of the code in between.
 Renamed fields, rows and changed types therefore follow the usual upgrade rules. The result is a patch to the current state.
 
 Invariant: only dropped or misplaced values are written, and only where the document still has the value that the upgrade left,
@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from cluster.documents.declaration.compatibility import find_lost_fields, plan_migration
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.execution.repairs import order_of
-from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Concessions, Invocation, Program, Renames
+from cluster.documents.runtime import Code, Program, Renames
 from cluster.documents.state import Record
 from cluster.documents.state.conversion import moved_fields
 from cluster.documents.state.journal import Changes
@@ -24,10 +24,9 @@ from cluster.documents.state.operator_patch import OPERATIONS_MAX
 from cluster.documents.state.patches.patch import Patch, pointer, same, steps_of
 from cluster.documents.state.values.record import record_type_of
 from cluster.errors import InvalidRequest
-from cluster.ids import Principal
 from cluster.replay.gaps import creates
 from cluster.replay.later_writes import Writes
-from cluster.replay.redacted_export import NO_SEED
+from cluster.replay.migrated_states import LineOf, Migration, directly
 from cluster.replay.timeline import value_at
 from cluster.replay.verify import Replay
 from cluster.shard.apply.upgrades import renames_in
@@ -69,8 +68,36 @@ class _LossyUpgrade(NamedTuple):
     reason: str
 
 
+class _Loss(NamedTuple):
+    """The lost fields of one upgrade that have passed the same hooks since, in terms of the current code.
+
+    wrong: the fields `lost`, and those that may have received the value of another field.
+    wanted: a state that has their values.
+    left: the state as the upgrade left it.
+    unfilled: the same, but without the hooks that their values skip. Such a hook may have filled a field when it returned.
+    """
+
+    lost: set[str]
+    wrong: set[str]
+    wanted: dict[str, Any]
+    left: dict[str, Any]
+    unfilled: dict[str, Any]
+
+    def changes(self, now: dict[str, Any], left_out: list[str]) -> Iterator[dict[str, Any]]:
+        """Yield the patch operations that restore the values, except where a hook has written others."""
+        for change in _changes(self.wrong, (self.wanted, self.left, now), left_out):
+            path = steps_of(change["path"])
+            if same(value_at(self.left, path), value_at(self.unfilled, path)):
+                yield change
+
+
 def regained(
-    exported: dict[str, Any], present: Program, state: bytes, programs: dict[str, Program], renames_of: RenamesOf = no_renames
+    exported: dict[str, Any],
+    present: Program,
+    state: bytes,
+    programs: dict[str, Program],
+    renames_of: RenamesOf = no_renames,
+    line_of: LineOf = directly,
 ) -> RecoveredValues:
     """Return the patch that restores dropped values in a document with the code `present` and the given state.
 
@@ -106,20 +133,16 @@ def regained(
             for writes in history.writes_since(since)
         )
 
-    for upgrade, (before, after) in reversed([(each, history.states_around(each)) for each in upgrades]):
-        from_before = renames_of(upgrade.before.code_hash, present.code_hash)
-        from_after = renames_of(upgrade.after.code_hash, present.code_hash)
-        wanted = _taken_over(replay, before, upgrade.before, present, from_before)
-        left = _taken_over(replay, after, upgrade.after, present, from_after)
-        lost = _current_fields(upgrade.fields, upgrade.before, present, from_before)
+    for upgrade, states in reversed([(each, history.states_around(each)) for each in upgrades]):
+        losses = list(_losses(upgrade, states, replay, present, renames_of, line_of))
         if upgrade.reason not in done:
-            wrong = lost | _current_fields(upgrade.misfilled, upgrade.after, present, from_after)
-            changes = _changes(wrong, (wanted, left, now), left_out)
+            changes = [change for loss in losses for change in loss.changes(now, left_out)]
             latest = [change for change in changes if change["path"] not in superseded]
             if patch := [change for change in latest if not is_written(change["path"], upgrade)]:
                 return RecoveredValues(patch, upgrade.reason, tuple(left_out))
         # An earlier upgrade can only have dropped older values of these fields.
-        superseded.update(change["path"] for change in _changes(lost, (wanted, left, left), []))
+        for loss in losses:
+            superseded.update(change["path"] for change in _changes(loss.lost, (loss.wanted, loss.left, loss.left), []))
 
     reason = upgrades[-1].reason if upgrades else ""
     return RecoveredValues([], reason, tuple(left_out))
@@ -222,17 +245,32 @@ class _History:
         return row["kind"] == "repair" and order_of(row["payload"].encode()).reason in self._reasons
 
 
-def _taken_over(
-    replay: Replay, state: bytes, before: DocumentProgram, present: DocumentProgram, renames: Renames
-) -> dict[str, Any]:
-    """Return an old state after migrating it to the current code. Raises InvalidRequest."""
-    if before.code_hash == present.code_hash:
-        return present.load(replay.live.id, state).state()
-    invocation = Invocation(UPGRADE_CHANNEL, b"{}", Principal("upgrade", "moot"), 0, NO_SEED, replay.live.index + 1)
-    upgraded, outcome = present.upgrade(replay.live.id, state, before, invocation, renames, Concessions(narrows=True))
-    if upgraded is None:
-        raise InvalidRequest(f"cannot migrate the document's old state to the current code: {outcome.error}")
-    return upgraded.state()
+def _losses(
+    upgrade: _LossyUpgrade,
+    states: tuple[bytes, bytes],
+    replay: Replay,
+    present: DocumentProgram,
+    renames_of: RenamesOf,
+    line_of: LineOf,
+) -> Iterator[_Loss]:
+    """Yield what an upgrade has lost, given the states before and after it. Raises InvalidRequest."""
+    before, after = states
+    index = replay.live.index + 1
+    from_before = renames_of(upgrade.before.code_hash, present.code_hash)
+    from_after = renames_of(upgrade.after.code_hash, present.code_hash)
+    actual = Migration(replay.live.id, upgrade.after, present, renames_of, line_of)
+    lossless = Migration(replay.live.id, upgrade.before, present, renames_of, line_of)
+    left = actual.migrate(after, actual.hooked, index)
+
+    misfilled = _current_fields(upgrade.misfilled, upgrade.after, present, from_after)
+    misfilled -= _current_fields(upgrade.fields, upgrade.before, present, from_before)
+    for steps, fields in lossless.by_steps(upgrade.fields).items():
+        lost = _current_fields(fields, upgrade.before, present, from_before)
+        hooked = {step.new.code_hash for step in steps}
+        passed = tuple(step for step in actual.hooked if step.new.code_hash in hooked)
+        unfilled = left if passed == actual.hooked else actual.migrate(after, passed, index)
+        yield _Loss(lost, lost | misfilled, lossless.migrate(before, steps, index, own_hooks=True), left, unfilled)
+        misfilled = set()  # each value is written once
 
 
 States = tuple[Any, Any, Any]

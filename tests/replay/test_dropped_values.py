@@ -5,6 +5,7 @@ import pytest
 from cluster.errors import InvalidRequest
 from cluster.replay import dropped_values
 from cluster.replay.dropped_values import RecoveredValues, regained
+from cluster.replay.migrated_states import directly
 from cluster.replay.verify import Replay
 from cluster.shard.model.code.routes import no_renames
 from cluster.simulate import simulate
@@ -38,20 +39,28 @@ class Notes:
 
     def upgrade(self, *names):
         self.version += 1
-        self.simulation.deploy(self.define(code(self.version, *names) + HANDLERS.format(*names)).Notes)
+        self.deploy(code(self.version, *names) + HANDLERS.format(*names))
+
+    def deploy(self, source):
+        self.simulation.deploy(self.define("from moot import Before\n" + source).Notes)
         self.ann.touch()
+
+    def line(self, before, after):
+        history = self.simulation.history()
+        codes = [row["code_hash"] for row in history["commands"] if row["kind"] in ("create", "upgrade")]
+        return [Replay(history).program(each) for each in codes[codes.index(before.code_hash.hex()) :]]
 
     def drop_and_declare_again(self):
         self.upgrade("label", "headline")
         self.upgrade("name", "title")
 
-    def recover(self, renames_of=no_renames, **changed):
+    def recover(self, renames_of=no_renames, line_of=directly, **changed):
         history = self.simulation.history()
         replay = Replay(history)
         replay.begin()
         for row in history["commands"]:
             replay.step(row)
-        return regained(history | changed, replay.live.program, replay.live.instance.dump(), {}, renames_of)
+        return regained(history | changed, replay.live.program, replay.live.instance.dump(), {}, renames_of, line_of)
 
     def repair(self, values):
         self.simulation.repair(values.patch, reason=values.reason)
@@ -142,6 +151,47 @@ def test_a_field_that_a_rollback_did_not_rename_back_is_recovered(notes):
         return {"": {"name": "label", "label": ""}} if before.hex() == renamed != after.hex() else {}
 
     assert replacing("one", "/name")[0] in notes.recover(renames_of).patch
+
+
+CONVERTING = """
+    total: int = 0
+
+    @on.upgrade(since=3)
+    def convert(self, ctx: Command, before: Before) -> None:
+        self.name = before.name.upper()
+        self.total = before.amount
+"""
+
+
+@pytest.mark.parametrize("last", [CONVERTING, "    total: int = 0\n"], ids=["hook kept", "hook removed"])
+def test_a_dropped_value_passes_the_hooks_of_the_versions_that_have_its_field(notes, last):
+    for source in (
+        code(2, "label", "headline"),
+        code(3, "name", "headline") + "    amount: int = 0\n",
+        code(4, "name", "headline") + CONVERTING,
+        code(5, "name", "title") + last,
+    ):
+        notes.deploy(source)
+    titles = replacing("one", f"{notes.row(0)}/title", "/listed/0/title")
+    assert notes.recover(line_of=notes.line).patch == titles + replacing("ONE", "/name")
+
+
+HOOK = """
+    @on.upgrade(since={})
+    def convert(self, ctx: Command, before: Before) -> None:
+        self.name = {}
+"""
+
+
+@pytest.mark.parametrize(
+    ("hook", "names"),
+    [(HOOK.format(1, "before.name.upper()"), ["ONE"]), (HOOK.format(2, '"filled"'), [])],
+    ids=["converts the dropped value", "writes a newer value"],
+)
+def test_the_hook_of_the_version_that_brings_a_field_back_is_respected(notes, hook, names):
+    notes.deploy(code(2, "label", "title"))
+    notes.deploy(code(3, "name", "title") + hook)
+    assert [change["value"] for change in notes.recover(line_of=notes.line).patch] == names
 
 
 def test_a_new_document_regains_nothing_from_a_deleted_one(notes):

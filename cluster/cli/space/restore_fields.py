@@ -123,7 +123,9 @@ async def _restored_one(
         exported = (await best_export(routes, document, BEGINNING)).unwrap()
         await versions.fetch([record.code_hash, *map(bytes.fromhex, exported["bundles"])])
         try:
-            found = regained(exported, programs[record.code_hash.hex()], record.state, programs, versions.renames)
+            found = regained(
+                exported, programs[record.code_hash.hex()], record.state, programs, versions.renames, versions.line
+            )
         except InvalidRequest as error:
             return written, error.message
         lists |= dict.fromkeys(found.left_out)

@@ -7,7 +7,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program, Renames
+from cluster.shard.model.code.converted_values import fields_converted
 from cluster.shard.model.code.routes import Route, codes_between, codes_of, route_between
 
 
@@ -44,6 +46,17 @@ class Versions:
     def route(self, before: bytes, after: bytes) -> Route:
         """Return the route from one code to another."""
         return route_between(self._codes, before, after)
+
+    def line(self, before: DocumentProgram, after: DocumentProgram) -> list[DocumentProgram]:
+        """Return the codes through which a state advances from one fetched code to another.
+
+        A state of withdrawn code sets out from the code of the rollback, unless a conversion keeps it from going back.
+        """
+        programs = self._programs | {before.code_hash: before, after.code_hash: after}
+        route = self.route(before.code_hash, after.code_hash)
+        is_converted = fields_converted(route.back[::-1], programs.__getitem__)
+        first = before.code_hash if is_converted else route.forward[0]
+        return [each for code in (first, *route.forward[1:]) if isinstance(each := programs[code], DocumentProgram)]
 
     def renames(self, before: bytes, after: bytes) -> Renames:
         """Return the renames from one fetched code to another. There are none if the space does not list both."""

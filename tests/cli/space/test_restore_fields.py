@@ -33,7 +33,7 @@ def cluster(monkeypatch, tmp_path):
     cluster.answers["GetBundle"] = lambda request: {"bundle": bundles[request.code_hash]}
     cluster.answers["RepairDocument"] = {}
 
-    def regained(exported, present, state, programs, renames_of):
+    def regained(exported, present, state, programs, renames_of, line_of):
         assert present.code_hash == code_hash(NEW)
         return cluster.rounds.pop(0) if len(cluster.rounds) > 1 else cluster.rounds[0]
 
