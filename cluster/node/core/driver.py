@@ -23,8 +23,11 @@ from cluster.shard.storage.engine import Batch
 
 STALL_MS_MIN: Final = 100.0
 """A longer turn is a stall. Neither peers nor the disk are blamed for what the node was too busy to see meanwhile."""
-CHAIN_MS: Final = 10.0
-"""How long a node without peers keeps executing follow-up commands before it syncs and ends the turn."""
+CHAIN_MS: Final = 4.0
+"""How long a node without peers keeps executing follow-up commands before it syncs and ends the turn.
+
+A backlog fills every turn to this length, and a request waits for two turns: the one in progress and its own.
+"""
 
 Deliver = Callable[[list[Reply | Delta]], None]
 Frame = tuple[NodeId, Lane, bytes]

@@ -45,7 +45,7 @@ SLICE_MS: Final = EXPENSIVE_MS
 
 The next batch is proposed while this one is applied.
 """
-PORTION_MS: Final = 5.0
+PORTION_MS: Final = 3.0
 """The measured time of one payer's commands in a batch, while the node has other clients. It covers at least one command.
 
 Like the time slice of a paused run, it is what those clients wait for. A lone client keeps the more efficient large batches.

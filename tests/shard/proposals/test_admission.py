@@ -457,7 +457,7 @@ def test_no_command_bypasses_a_queued_one():
     assert not leader.admission.lets_through([((NodeId("n1"), 1), [command(2, "ann")])], LogIndex(1))
 
 
-BURST_MS = 0.3
+BURST_MS = 0.4
 """The cost of one command of a burst."""
 PORTION = int(PORTION_MS / BURST_MS)
 
