@@ -115,6 +115,25 @@ def test_the_retry_of_a_repeat_receives_the_first_response(bell):
     assert (first.failure, again.failure, again.index, len(bell.state["calls"])) == (None, None, first.index, 1)
 
 
+@pytest.mark.parametrize(("kind", "ends_first"), [(Kind.REPEAT, False), (Kind.DISMISS, False), (Kind.DISMISS, True)])
+def test_the_retry_of_an_order_receives_the_first_response_from_a_tombstone(bell, kind, ends_first):
+    start(bell, "alarm")
+    bell.visitor(ANN).mend()
+    payload = msgspec.json.encode({"position": failed(bell).kept[0].position})
+
+    def send(key):
+        return bell.node.exchange(Operation(1, kind, *bell.document, ROOT, "", payload, key))
+
+    if ends_first:
+        bell.visitor(ANN).end()
+    first = send(b"a" * 16)
+    if not ends_first:
+        bell.visitor(ANN).end()
+    again = send(b"a" * 16)
+    assert (first.failure, again.failure, again.index) == (None, None, first.index)
+    assert send(b"b" * 16).failure.reason == "DOCUMENT_DELETED"
+
+
 def test_all_alarms_that_a_document_may_have_are_kept():
     call = Call("alarm", "a_handler_with_a_long_name", "system:time@moot", "#1000000.1000", '{"row":"%s"}' % ("x" * 500))
     assert Settings().alarms_max * call.size_bytes <= KEPT_BYTES_MAX
