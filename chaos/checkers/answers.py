@@ -19,7 +19,7 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.history import NOWHERE, Call, Name, Revision
 from chaos.checkers.violation import Violation
 from chaos.plans.operations import RANDOM_SPACE, WASM_SPACES
-from cluster.errors import BalanceExhausted, Overloaded
+from cluster.errors import BalanceExhausted, DocumentSuspended, Overloaded
 from cluster.foundation.session.client_events import OVERLOADED_MS, Settings
 from cluster.foundation.session.operations import Consistency, Failure, Kind
 
@@ -36,6 +36,8 @@ _FAIL = (RANDOM_SPACE, balances.SPACE, *WASM_SPACES)
 PAUSE_MS_MAX = Settings().backoff_max_ms * 1.5
 """A session's longest backoff between two attempts, including jitter, unless the server requests a longer one."""
 _BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_EXISTS", "UNKNOWN_CHANNEL"))
+_TEMPORARY = frozenset((BalanceExhausted.reason, DocumentSuspended.reason))
+"""Rejections that consume no sequence number, and that a delayed attempt of the same write may escape."""
 
 
 class ResponseChecker(Checker):
@@ -85,8 +87,8 @@ class ResponseChecker(Checker):
         """Whether the outcome of a session's write may legitimately be unknown.
 
         It may if more sessions use the document than its session table holds, or if an earlier write was rejected before it
-        reached the log and left a gap in the sequence. A rejection for an exhausted balance qualifies only if a lost attempt of
-        the rejected write may still take that sequence number.
+        reached the log and left a gap in the sequence. A rejection for an exhausted balance or a suspension qualifies only if a
+        lost attempt of the rejected write may still take that sequence number.
         """
         if self.world.commands.crowded(call.name):
             return True
@@ -196,7 +198,7 @@ def _leaves_number_open(call: Call) -> bool:
     failure = None if call.reply is None else call.reply.failure
     if failure is None:
         return False
-    return failure.reason in _BEFORE_THE_LOG or (failure.reason == BalanceExhausted.reason and call.in_doubt)
+    return failure.reason in _BEFORE_THE_LOG or (failure.reason in _TEMPORARY and call.in_doubt)
 
 
 def _found_no_room(call: Call, failure: Failure) -> bool:

@@ -9,7 +9,7 @@ import pytest
 from chaos.checkers.answers import ResponseChecker
 from chaos.checkers.history import NOWHERE, Call, History
 from chaos.checkers.violation import Violation
-from cluster.errors import BalanceExhausted, OutcomeUnknown
+from cluster.errors import BalanceExhausted, ClusterError, DocumentSuspended, OutcomeUnknown
 from cluster.foundation.session.client_events import OVERLOADED_MS
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Consistency, Failure, Kind, Reply
@@ -42,18 +42,19 @@ def test_only_a_full_cluster_ends_the_retries_of_a_session() -> None:
         tell(OVERLOADED_MS, OVERLOADED_MS, "UNAVAILABLE")
 
 
-def tell_unknown_after_a_refusal(*, in_doubt: bool) -> None:
-    """A write is refused for a balance, and the next one of its session has an unknown outcome."""
+def tell_unknown_after_a_refusal(refusal: ClusterError, *, in_doubt: bool) -> None:
+    """A write is refused, and the next one of its session has an unknown outcome."""
     calls = [
         Call(number, "c0", *ASKED, False, 100.0, NOWHERE, NOWHERE, ended_ms=200.0, reply=Reply(1, failure=failure))
-        for number, failure in enumerate(map(failure_of, (BalanceExhausted("used up"), OutcomeUnknown("forgotten"))))
+        for number, failure in enumerate(map(failure_of, (refusal, OutcomeUnknown("forgotten"))))
     ]
     calls[0].in_doubt = in_doubt
     world = SimpleNamespace(history=History(calls), commands=SimpleNamespace(crowded=lambda name: False))
     ResponseChecker(world).answered(calls[1])  # type: ignore[arg-type]
 
 
-def test_a_balance_rejection_explains_an_unknown_outcome_only_after_a_lost_attempt() -> None:
-    tell_unknown_after_a_refusal(in_doubt=True)
+@pytest.mark.parametrize("refusal", [BalanceExhausted("used up"), DocumentSuspended("its upgrade has failed")])
+def test_a_temporary_rejection_explains_an_unknown_outcome_only_after_a_lost_attempt(refusal: ClusterError) -> None:
+    tell_unknown_after_a_refusal(refusal, in_doubt=True)
     with pytest.raises(Violation, match="evicted a session"):
-        tell_unknown_after_a_refusal(in_doubt=False)
+        tell_unknown_after_a_refusal(refusal, in_doubt=False)
