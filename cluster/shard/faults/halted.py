@@ -122,15 +122,23 @@ def isolating_entry(
     return encode_entry(ExtendedEntry(version, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 
+def may_be_overruled(replica: ShardReplica, isolation: Isolation) -> bool:
+    """Whether `discard_if_overruled` has to examine the isolated command's document, which may be busy during this call."""
+    if len(replica.raft.configuration.voters) == 1 and replica.replica in replica.raft.configuration.voters:
+        return False  # no other replica can supply a state
+    if not isolation.epoch or not replica.cache.owns(isolation.space, isolation.key):
+        return False
+    live = replica.cache.peek_metadata(isolation.space, isolation.key)
+    return live is None or live.epoch < isolation.epoch
+
+
 def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: ReadyBuilder) -> None:
     """Mark the replica for rebuilding if it ran a command that was isolated without its promise.
 
-    Its document is still in the old epoch in that case. Raises StorageDamaged.
+    Its document is still in the old epoch in that case. It must not be busy. Raises StorageDamaged.
     """
     document = DocumentId(isolation.space, isolation.key)
-    if len(replica.raft.configuration.voters) == 1 and replica.replica in replica.raft.configuration.voters:
-        return  # no other replica can supply a state
-    if not isolation.epoch or not replica.cache.owns(isolation.space, isolation.key):
+    if not may_be_overruled(replica, isolation):
         return
     if _lags_behind(replica, document, isolation.index):
         return  # the document will apply the isolation when it catches up

@@ -36,6 +36,7 @@ def build_replica(applied=4, parked_at=0, saved=None, row=None, voters=(1, 2, 3)
     replica.cache.unready.parked = {DOCUMENT: Stub(next_index=parked_at)} if parked_at else {}
     replica.cache.unready.busy = {}
     replica.cache.owns = lambda *name: owns
+    replica.cache.peek_metadata.return_value = None
     replica.cache.record = replica.cache.read_checkpoint = lambda document: record
     replica.stored.history.last = lambda document: row and Stub(body=row)
     replica.isolations.promises = promises
@@ -119,3 +120,12 @@ def test_a_replica_is_discarded_if_its_document_missed_the_new_epoch_and_another
 
     effects = bool(replica.health.damaged), replica.stored.replace_history.called, replica.request_tracker.answer_all.called
     assert effects == (is_discarded,) * 3
+
+
+@pytest.mark.parametrize(("epoch", "is_examined"), [(8, True), (9, False)])
+def test_a_busy_document_is_examined_only_if_it_is_behind_the_epoch_of_the_isolation(epoch, is_examined):
+    replica = build_replica(applied=7)
+    replica.cache.is_readable.return_value = False
+    replica.cache.peek_metadata.return_value = Stub(epoch=epoch)
+
+    assert halted.may_be_overruled(replica, Isolation(5, 1, *DOCUMENT, "a bug", (1, 3), 9)) is is_examined

@@ -182,6 +182,7 @@ def test_a_halt_is_reported_again_only_if_it_recurs_or_its_cause_changes(context
         ({}, True),
         ({"epoch": 0}, False),
         ({"owns": True}, False),
+        ({"may_be_overruled": False}, False),
         ({"heir": 9}, False),
         ({"heir": 1}, False),
         ({"health": WELL.after(HealthEvent.STATE_WRONG, "a fault")}, False),
@@ -195,8 +196,11 @@ def test_a_halt_is_reported_again_only_if_it_recurs_or_its_cause_changes(context
 def test_an_unsafe_isolation_follows_its_document_to_a_child_unless_a_recovery_came_between(
     context, monkeypatch, changes, is_checked
 ):
-    discard = Spy(side_effect=StorageDamaged("a bad checksum"))
-    monkeypatch.setattr(halts, "discard_if_overruled", discard)
+    steps = Spy()
+    steps.discard.side_effect = StorageDamaged("a bad checksum")
+    monkeypatch.setattr(halts, "may_be_overruled", lambda *_: changes.get("may_be_overruled", True))
+    monkeypatch.setattr(halts, "settle", steps.settle)
+    monkeypatch.setattr(halts, "discard_if_overruled", steps.discard)
     parent, child, get = context.replicas[1], context.replicas[2], changes.get
     isolation = Isolation(5, 1, "tally", "a", "a bug", (1, 1), get("epoch", 9))
     parent.isolations, parent.applied = Spy(newest=isolation, unsafe_at=get("unsafe_at", 7)), 9
@@ -206,5 +210,6 @@ def test_an_unsafe_isolation_follows_its_document_to_a_child_unless_a_recovery_c
 
     halts.Halts(context).look_after(parent, 0)
 
-    assert discard.mock_calls == [call(child, isolation, context.turn)] * is_checked
+    expected = [call.settle(child, ("tally", "a"), context.turn), call.discard(child, isolation, context.turn)]
+    assert steps.mock_calls == expected * is_checked, "a paused run must end before its document is examined"
     assert (child.found_unreadable.called, find_changed(context)) == (is_checked, [2] * is_checked)
