@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from chaos.bench import load, send
 from chaos.bench.measuring import ProgressCallback, RunFailed, machine, percentile
+from chaos.bench.neighbours import upgrades
 from chaos.bench.neighbours.workloads import WORKLOADS, Operations, Workload
 from chaos.bench.neighbours.writers import SHARDS, Sample, neighbours_writing
 from chaos.bench.pauses import probe
@@ -32,7 +33,9 @@ from cluster.tools.projects.compilers import typescript_packages
 
 ORDINARY: Final = "ordinary"
 """The workload without heavy work, which measures throughput."""
-NAMES: Final = (*WORKLOADS, ORDINARY)
+BACKGROUND_UPGRADE: Final = "background-upgrade"
+"""The workload whose heavy work is no client's operation. Its runs share a cluster, which takes long to fill."""
+NAMES: Final = (*WORKLOADS, BACKGROUND_UPGRADE, ORDINARY)
 IN_FLIGHT: Final = (1, 256)
 ORDINARY_DOCUMENTS: Final = 16
 SETTLE_S: Final = 1.0
@@ -60,7 +63,7 @@ def select_workloads(names: Sequence[str], say: ProgressCallback) -> list[str]:
         if name not in (*NAMES, "all"):
             raise WrongUsage(f"unknown workload {name!r}; choose from {', '.join(NAMES)}, or all")
     chosen = [name for name in NAMES if name in names or "all" in names]
-    built = [name for name in chosen if name != ORDINARY and WORKLOADS[name].needs_esbuild]
+    built = [name for name in chosen if name in WORKLOADS and WORKLOADS[name].needs_esbuild]
     try:
         typescript_packages(Path.cwd())
     except WrongUsage as error:
@@ -77,9 +80,14 @@ async def bench_neighbours(folder: Path, say: ProgressCallback, *, workloads: Se
     heavy = []
     with contextlib.closing(HookedLauncher(folder / "site", [probe.install])) as launcher:
         for name in workloads:
-            if name != ORDINARY:
+            if name in WORKLOADS:
                 run = partial(_run_heavy, folder, launcher, plan, WORKLOADS[name])
                 heavy.append({"workload": name, **await _alternate(say, name, plan, run)})
+        if BACKGROUND_UPGRADE in workloads:
+            async with _fresh_cluster(folder, plan.nodes, {}, launcher) as live:
+                await upgrades.create_backlog(live, say)
+                run = partial(_run_upgrades, live, plan)
+                heavy.append({"workload": BACKGROUND_UPGRADE, **await _alternate(say, BACKGROUND_UPGRADE, plan, run)})
     ordinary = []
     for in_flight in IN_FLIGHT if ORDINARY in workloads else ():
         run = partial(_run_ordinary, folder, plan, in_flight)
@@ -115,12 +123,25 @@ async def _fresh_cluster(
         live.local.launcher = launcher
         async with live:
             try:
-                for shard in SHARDS:
-                    await live.transfer(shard, live.nodes[0].node_id)
+                await _lead_from_first_node(live)
                 await live.deploy(load.SPACE, example(load.SPACE))
                 yield live
             except ClusterError as error:
                 raise RunFailed(describe_exit(live.local) or str(error)) from error
+
+
+async def _lead_from_first_node(live: LiveCluster) -> None:
+    for shard in SHARDS:
+        await live.transfer(shard, live.nodes[0].node_id)
+
+
+async def _restart(live: LiveCluster, preemption: str) -> None:
+    await asyncio.to_thread(live.local.stop_all)
+    for node in live.nodes:
+        live.local.configure(node, preemption=preemption)
+    live.start_all()
+    await live.healthy()
+    await _lead_from_first_node(live)
 
 
 async def _run_ordinary(folder: Path, plan: Plan, in_flight: int, preemption: str) -> Figures:
@@ -140,10 +161,7 @@ async def _run_heavy(folder: Path, launcher: Launcher, plan: Plan, workload: Wor
         idle_ms = await _repeat(itertools.islice(operations, workload.operations_max), plan.seconds)
 
         async with neighbours_writing(live.addresses[0]) as samples:
-            await asyncio.sleep(SETTLE_S)
-            began_s = time.monotonic()
-            await asyncio.sleep(plan.seconds)
-            quiet = (began_s, time.monotonic())
+            quiet = await _stay_quiet(plan.seconds)
 
             await take_turns(live)
             began_s = time.monotonic()
@@ -151,12 +169,50 @@ async def _run_heavy(folder: Path, launcher: Launcher, plan: Plan, workload: Wor
             loud = (began_s, time.monotonic())
             turns = await take_turns(live)
     return {
+        **_disturbance(samples, quiet, loud, turns),
+        "idle_duration_ms": statistics.median(idle_ms),
+        "loaded_duration_ms": statistics.median(loaded_ms),
+    }
+
+
+async def _run_upgrades(live: LiveCluster, plan: Plan, preemption: str) -> Figures:
+    """Measure three periods: the neighbours alone, both together, and the upgrades alone. Durations are extrapolated."""
+    await _restart(live, preemption)
+    async with live.client(settings=PATIENT) as client:
+        async with neighbours_writing(live.addresses[0]) as samples:
+            quiet = await _stay_quiet(plan.seconds)
+
+            await upgrades.start_upgrades(live, client)
+            await take_turns(live)
+            began_s = time.monotonic()
+            loaded_per_s = await upgrades.measure_rate(client, plan.seconds)
+            loud = (began_s, time.monotonic())
+            turns = await take_turns(live)
+
+        await asyncio.sleep(SETTLE_S)
+        idle_per_s = await upgrades.measure_rate(client, plan.seconds)
+    return {
+        **_disturbance(samples, quiet, loud, turns),
+        "idle_duration_ms": 1000 * upgrades.DOCUMENTS / idle_per_s,
+        "loaded_duration_ms": 1000 * upgrades.DOCUMENTS / loaded_per_s,
+        "idle_upgrades_per_s": idle_per_s,
+        "loaded_upgrades_per_s": loaded_per_s,
+    }
+
+
+async def _stay_quiet(seconds: float) -> Period:
+    await asyncio.sleep(SETTLE_S)
+    began_s = time.monotonic()
+    await asyncio.sleep(seconds)
+    return began_s, time.monotonic()
+
+
+def _disturbance(samples: list[Sample], quiet: Period, loud: Period, turns: list[Figures]) -> Figures:
+    return {
         "p99_alone_ms": _p99_ms(samples, quiet, SHARDS),
         "p99_same_shard_ms": _p99_ms(samples, loud, SHARDS[:1]),
         "p99_other_shard_ms": _p99_ms(samples, loud, SHARDS[1:]),
         "longest_turn_ms": turns[0]["cpu_ms"],
-        "idle_duration_ms": statistics.median(idle_ms),
-        "loaded_duration_ms": statistics.median(loaded_ms),
         "longest_turns": turns,
     }
 

@@ -1,63 +1,88 @@
-"""The workload `background-upgrade`, in which a query starts the upgrade of many small, idle documents in both shards."""
+"""The backlog of the workload `background-upgrade`: many small, idle documents in both shards, whose upgrade a query starts.
+
+All runs share one backlog. A restart suspends its upgrade until the next query.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Awaitable, Callable, Iterator
-from functools import partial
+import time
 from typing import Final
 
-from chaos.bench.measuring import RunFailed
-from chaos.bench.pauses.workloads import fill
-from chaos.live.processes import LiveCluster
+from chaos.bench.measuring import ProgressCallback, RunFailed
+from chaos.bench.pauses.workloads import PATIENT, fill
+from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.documents.deploy.bundle import from_source
 
 SPACE: Final = "parcels"
 DOCUMENTS = 50_000
-POLL_S: Final = 0.5
+REPORTED_EVERY: Final = 10_000
 
 _SOURCE: Final = """
 from moot import Aggregate, Command, Document, Record, anyone, field, measure, on, read
 
 class Row(Record):
-    version: int
+    upgraded: int
 
 class Parcel(Document, version={version}):
     gate = anyone
     history: list[str] = field.public()
-{hooks}
+{hook}
     @read.export
     def row(self) -> Row:
-        return Row({version})
+        return Row(len(self.history))
 
 class Totals(Aggregate, source=Parcel.row):
     gate = anyone
-    versions = measure.sum("version")
+    upgraded = measure.sum("upgraded")
 """
 _HOOK: Final = """
-    @on.upgrade(since={since})
-    def leave_{since}(self, ctx: Command) -> None:
-        self.history.append("left version {since}")
+    @on.upgrade(since=1)
+    def note_upgrade(self, ctx: Command) -> None:
+        self.history.append("left version 1")
 """
 
 
-async def background_upgrade(live: LiveCluster, client: Client) -> Iterator[Callable[[], Awaitable[None]]]:
-    """Create the documents. Each operation deploys the next version, and lasts until all of them have it."""
-    await _deploy(live, 1)
-    await fill(lambda number: client.create(SPACE, f"p{number}"), DOCUMENTS)
-    return (partial(_upgrade_all, live, client, version) for version in itertools.count(2))
+async def create_backlog(live: LiveCluster, say: ProgressCallback) -> None:
+    """Create the documents, and deploy their next version."""
+
+    async def create(number: int) -> None:
+        if number % REPORTED_EVERY == 0:
+            say(f"creating documents: {number:,} of {DOCUMENTS:,}")
+        await client.create(SPACE, f"p{number}")
+
+    await live.deploy_bundle(SPACE, from_source(_SOURCE.format(version=1, hook="")).encode())
+    async with live.client(settings=PATIENT) as client:
+        await fill(create, DOCUMENTS)
+    await live.deploy_bundle(SPACE, from_source(_SOURCE.format(version=2, hook=_HOOK)).encode())
 
 
-async def _deploy(live: LiveCluster, version: int) -> None:
-    hooks = "".join(_HOOK.format(since=since) for since in range(1, version))
-    await live.deploy_bundle(SPACE, from_source(_SOURCE.format(version=version, hooks=hooks)).encode())
+async def start_upgrades(live: LiveCluster, client: Client) -> None:
+    """Query the space, and wait for its first upgrades. Raises RunFailed if they were already running."""
+
+    async def has_advanced() -> bool:
+        return await _count_upgraded(client) > before
+
+    if (await live.ask(live.nodes[0], "GetStatus")).upgrades:
+        raise RunFailed("documents were upgraded while the neighbours were measured alone")
+    before = await _count_upgraded(client)
+    await until(has_advanced, "the upgrades have started")
 
 
-async def _upgrade_all(live: LiveCluster, client: Client, version: int) -> None:
-    await _deploy(live, version)
-    while not (counted := await client.aggregate(SPACE, "Totals")).complete:  # noqa: ASYNC110 - a watch would add work
-        await asyncio.sleep(POLL_S)
-    if counted.value["versions"] != version * DOCUMENTS:
-        raise RunFailed(f"not every document was upgraded to version {version}")
+async def measure_rate(client: Client, seconds: float) -> float:
+    """Return the upgrades per second in the next `seconds`. Raises RunFailed if there are none, or the backlog ends."""
+    before = await _count_upgraded(client)
+    began_s = time.monotonic()
+    await asyncio.sleep(seconds)
+    upgraded = await _count_upgraded(client) - before
+    if not upgraded:
+        raise RunFailed(f"no document was upgraded in {seconds:g} s")
+    return upgraded / (time.monotonic() - began_s)
+
+
+async def _count_upgraded(client: Client) -> int:
+    counted = await client.aggregate(SPACE, "Totals")
+    if counted.complete:
+        raise RunFailed(f"all {DOCUMENTS:,} documents were upgraded before the last run ended; lower --seconds or --repeat")
+    return int(counted.value["upgraded"])

@@ -24,6 +24,7 @@ from chaos.bench.load import PRINCIPAL, SPACE, payload
 from chaos.bench.measuring import RunFailed
 from chaos.bench.pauses.workloads import PATIENT, sleep_until
 from cluster.client import connect
+from cluster.errors import DocumentExists
 from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.tools.local.local_cluster import environment_of_children
 
@@ -87,7 +88,8 @@ async def _write_until_input_closes(address: str) -> list[Sample]:
             samples.append(Sample(shard, due_s, 1000 * (time.monotonic() - due_s)))
 
         for _, key in documents:
-            await client.create(SPACE, key)
+            with contextlib.suppress(DocumentExists):  # runs can share a cluster
+                await client.create(SPACE, key)
         gc.disable()  # a collection in this process would count as the node's latency
         print(flush=True)
         due_s = time.monotonic()

@@ -15,16 +15,19 @@ HEAVY_COLUMNS: Final = {
     "longest_turn_ms": ">longest turn",
     "idle_duration_ms": ">duration",
 }
+UPGRADE_COLUMNS: Final = {"idle_upgrades_per_s": ">upgrades/s alone", "loaded_upgrades_per_s": ">beside the neighbours"}
 ORDINARY_COLUMNS: Final = {"acked_per_s": ">acked/s", "nodes_cpu_us": ">nodes' CPU us/msg"}
 
 
 def show_neighbours(found: dict[str, Any]) -> None:
-    """Print a table of the heavy workloads, and one of ordinary throughput."""
+    """Print the tables of the heavy workloads, the rate of background upgrades, and ordinary throughput."""
     if found["workloads"]:
         _show_rows(found["workloads"], "workload", HEAVY_COLUMNS)
         say(
             "Times are in ms. The longest turn is CPU time, and the duration is that of one operation on an idle node.\n", "dim"
         )
+    if upgrades := [row for row in found["workloads"] if UPGRADE_COLUMNS.keys() <= row["on"].keys()]:
+        _show_rows(upgrades, "workload", UPGRADE_COLUMNS)
     if found["ordinary"]:
         _show_rows(found["ordinary"], "in_flight", ORDINARY_COLUMNS)
     runs = f"medians of {found['repeat']} x {found['seconds']:g} s"

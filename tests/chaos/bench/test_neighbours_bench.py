@@ -1,7 +1,10 @@
 """Tests `moot bench runaways --workload`."""
 
+from unittest.mock import AsyncMock, Mock
+
 import pytest
 
+from chaos.bench.measuring import RunFailed
 from chaos.bench.neighbours import runs, upgrades
 from chaos.bench.neighbours.runs import NAMES, Plan, select_workloads
 from chaos.bench.neighbours.workloads import WORKLOADS
@@ -37,12 +40,27 @@ async def test_a_comparison_alternates_the_order_and_takes_ratios_within_rounds(
 @needs_node
 @pytest.mark.extended
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_each_workload_runs_on_a_real_node(tmp_path, name, monkeypatch):
-    monkeypatch.setattr(upgrades, "DOCUMENTS", 100)
+def test_each_workload_runs_on_a_real_node(tmp_path, name):
     found = called("bench", "runaways", "--workload", name, "--seconds", "0.5", "--json", cwd=with_packages(tmp_path)).json
     (row,) = found["workloads"]
     assert row.keys() == {"workload", "on"}
     assert row["on"]["longest_turn_ms"] == row["on"]["runs"][0]["longest_turns"][0]["cpu_ms"] > 0
+
+
+@pytest.mark.extended
+def test_the_runs_of_a_background_upgrade_share_a_backlog_and_report_its_rate(tmp_path, monkeypatch):
+    monkeypatch.setattr(upgrades, "DOCUMENTS", 6_000)
+    done = called("bench", "runaways", "--workload", "background-upgrade", "--compare", "--seconds", "1", cwd=tmp_path)
+    assert done.code == 0, done.err
+    assert (done.err.count("creating documents"), done.out.count("on/off")) == (1, 2)
+    assert "upgrades/s" in done.out
+
+
+@pytest.mark.parametrize(("is_complete", "told"), [(False, "no document was upgraded"), (True, "before the last run ended")])
+async def test_a_period_without_a_running_upgrade_fails_the_benchmark(is_complete, told):
+    client = Mock(aggregate=AsyncMock(return_value=Mock(complete=is_complete, value={"upgraded": 7})))
+    with pytest.raises(RunFailed, match=told):
+        await upgrades.measure_rate(client, 0)
 
 
 @pytest.mark.extended

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from cluster.cli.bench.neighbours import HEAVY_COLUMNS, UPGRADE_COLUMNS
 from cluster.cli.bench.scale import COUNTS, USAGE
 from cluster.foundation.command_errors import Exit
 from tests.cli.printed_rows import rows_in
@@ -205,6 +206,16 @@ def test_metered_runaways_are_shown_in_budgets(bench):
     result = {"runaways": [row], "longest_wait_budgets": 4}
     code, rows, options = bench("runaways --trigger alarms", "runaways.bench_runaways", result)
     assert (code, rows[1], options["seconds"]) == (Exit.NO, "alarms | python | 1 | 2 | 3.0 | 4.00", 15)
+
+
+def test_a_background_upgrade_is_shown_with_its_rates(bench):
+    row = {"workload": "background-upgrade", "on": numbered(" ".join(UPGRADE_COLUMNS | HEAVY_COLUMNS))}
+    result = {"workloads": [row], "ordinary": [], "repeat": 1, "seconds": 4.0, "nodes": 1} | MACHINE
+    _, rows, _ = bench("runaways --workload background-upgrade", "neighbours.runs.bench_neighbours", result)
+    assert rows[3:5] == [
+        "workload | preemption | upgrades/s alone | beside the neighbours",
+        "background-upgrade | on | 1.0 | 2.0",
+    ]
 
 
 def test_workloads_are_shown_with_and_without_preemption(bench):
