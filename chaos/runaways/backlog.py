@@ -16,7 +16,7 @@ from chaos.runaways import subjects
 from chaos.runaways.bundles import bundle_of
 from chaos.runaways.recipes import AUTHOR, SPACE, Batch, once, per_document, play, upgrade
 from chaos.runaways.simulation import BUG_STEPS_MIN, Clients, Outcome
-from chaos.runaways.step_cluster import StepCluster
+from chaos.runaways.step_cluster import Run, StepCluster
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.foundation.session.operations import Kind
 
@@ -67,13 +67,13 @@ def measure_share(hook_ms: float, beside: Kind | None) -> float:
     cluster = StepCluster(1, BundleLoader(), hook_ms / HOOK_STEPS)
     with cluster.metered():
         clients = _start_backlog(cluster, "query")
-        began_ms = cluster.now_ms
         before = _count_upgrades(clients)
         while _count_upgrades(clients) < DOCUMENTS:
             if beside is not None and _request(cluster, clients, beside, _ARM(1)[0].key) > OVERTAKEN_MAX:
                 raise Violation("backlog", f"a {beside.name.lower()} waited for several batches of upgrades")
             cluster.run_for(hook_ms)
-        return (DOCUMENTS - before) * hook_ms / (cluster.now_ms - began_ms)
+        first, *later = _upgrades(clients)[before:]  # whole periods, each an upgrade and its pause
+        return len(later) * hook_ms / (later[-1].began_ms - first.began_ms)
 
 
 def _start_backlog(cluster: StepCluster, cause: str) -> Clients:
@@ -96,8 +96,12 @@ def _request(cluster: StepCluster, clients: Clients, kind: Kind, key: str) -> in
     return _count_upgrades(clients) - before
 
 
+def _upgrades(clients: Clients) -> list[Run]:
+    return [run for run in clients.leader.runs if run.steps >= BUG_STEPS_MIN]
+
+
 def _count_upgrades(clients: Clients) -> int:
-    return sum(run.steps >= BUG_STEPS_MIN for run in clients.leader.runs)
+    return len(_upgrades(clients))
 
 
 def _outdated(clients: Clients) -> list[str]:

@@ -37,8 +37,6 @@ BYTES_PER_WEIGHT: Final = 512
 BATCH_WEIGHT: Final = 16
 BATCH_TIMEOUT_MS: Final = 250.0
 """The interval at which an unfinished batch is checked. It may have documents whose upgrade has failed or cannot start."""
-PAUSE_FACTOR: Final = 6
-"""The pause after a batch, as a multiple of its duration, while the node has clients. A busy cluster thus upgrades slowly."""
 
 
 class UpgradeProgress(NamedTuple):
@@ -162,7 +160,10 @@ class OutdatedDocuments:
         self._allowance = UPGRADED_AT_ONCE
 
     def note_upgrade(self, key: str, now_ms: float) -> None:
-        """Record that a document has newer code. The last one of a batch starts the pause."""
+        """Record that a document has newer code. The last one of a batch starts the pause.
+
+        The pause is as long as the batch took. That includes its waits behind clients, so the pace follows the spare time.
+        """
         if key not in self._batch:
             return
         self._batch.remove(key)
@@ -171,7 +172,7 @@ class OutdatedDocuments:
         self._end_batch()
         self._resumes_ms = now_ms
         if self._scheduler.has_clients(now_ms):
-            self._resumes_ms += PAUSE_FACTOR * min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
+            self._resumes_ms += min(now_ms - self._requested_ms, BATCH_TIMEOUT_MS)
 
     def _end_batch(self) -> None:
         self._batch = []
@@ -185,13 +186,14 @@ class OutdatedDocuments:
         if self._batch:
             self._end_batch()
 
-        self._sought = min(len(self._keys) + BATCH_WEIGHT, OUTDATED_MAX)
+        each_ms = self._scheduler.upgrade_ms(self._space.name)
+        size = int(min(BATCH_WEIGHT, batch_size(each_ms)))
+        self._sought = min(len(self._keys) + size, OUTDATED_MAX)
         self.search()
         if self._unsearched is None:  # otherwise the same documents would be retried until the round ends
             self._allowance = min(self._allowance, len(self._keys))
 
-        each_ms = self._scheduler.upgrade_ms(self._space.name)
-        count = int(min(len(self._keys), self._allowance, BATCH_WEIGHT, batch_size(each_ms)))
+        count = min(len(self._keys), self._allowance, size)
         work_ms = count * (BATCH_MS if each_ms is None else each_ms)
         needed_ms = turn_ms(work_ms, has_clients=self._scheduler.has_clients(now_ms))
         if needed_ms > 2 * self._booked_ms:  # it has no turn, or one from before the cost was known or the clients came

@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 from typing import Final
 
-BATCH_MS: Final = 6.0
-"""How long the author code of one batch may run. A batch shares a log entry, so no request can overtake a part of it."""
+BATCH_MS: Final = 4.0
+"""How long the author code of one batch may run. A batch shares a log entry, so no request can overtake a part of it.
+Loading, saving and indexing small documents takes at least as long again.
+"""
 SHARE: Final = 1 / 5
 """The share of a node's time that the batches get. It is below that of the slow lane, which thus has room for clients."""
 IDLE_SHARE: Final = 2 / 3

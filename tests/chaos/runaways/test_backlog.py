@@ -26,8 +26,8 @@ def test_upgrades_get_most_of_the_time_of_an_idle_node():
 
 
 @pytest.mark.parametrize("kind", [Kind.READ, Kind.SEND], ids=["reads", "writes"])
-def test_upgrades_keep_to_their_share_beside_a_client(kind):
-    assert measure_share(4.0, beside=kind) <= SHARE
+def test_upgrades_get_their_share_and_no_more_beside_a_light_client(kind):
+    assert 0.8 * SHARE <= measure_share(4.0, beside=kind) <= SHARE
 
 
 def test_the_check_notices_a_request_that_loses_its_precedence():

@@ -193,7 +193,7 @@ def test_upgrades_are_requested_in_batches_with_pauses_up_to_an_allowance(monkey
     assert (bool(documents), documents.is_searching, documents.deadline_ms) == (True, False, math.inf)
 
     documents.begin_round()
-    for now_ms, took_ms, pause_ms in (100, 10, 60), (200, 900, 1_500):
+    for now_ms, took_ms, pause_ms in (100, 10, 10), (200, 900, outdated.BATCH_TIMEOUT_MS):
         leader.reads.scheduler.read_ms = now_ms + took_ms
         documents.upgrade(now_ms)
         assert (len(leader.cache.touched), documents.deadline_ms) == (2, now_ms + outdated.BATCH_TIMEOUT_MS)

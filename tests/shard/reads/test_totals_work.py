@@ -319,9 +319,9 @@ def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(mo
     leader.reads.scheduler.read_ms = leader.now_ms
     leader.upgrade("a", leader.bundle)
     leader.count()
-    assert leader.totals.deadline_ms == leader.now_ms + outdated.PAUSE_FACTOR * 10
+    assert leader.totals.deadline_ms == leader.now_ms + 10
 
-    leader.now_ms += outdated.PAUSE_FACTOR * 10
+    leader.now_ms += 10
     advance(leader)
     assert list(leader.cache.touched) == [name("b")]
 
@@ -460,6 +460,16 @@ def test_the_search_proceeds_in_slices_up_to_its_limit(monkeypatch):
         assert documents.is_searching == is_searching
         documents.search()
     assert request_upgrades(leader, documents) == "abcd"
+
+
+def test_a_small_batch_searches_for_only_as_many_documents_as_it_upgrades():
+    leader = Leader("abcdef")
+    leader.deploy(DOUBLED)
+    leader.set_upgrade_ms(BATCH_MS / 2)
+    documents = leader.find_outdated()
+    documents.begin_round()
+    assert request_upgrades(leader, documents) == "ab"
+    assert [key for key in "abcdef" if key in documents] == ["a", "b", "c"]
 
 
 def test_the_search_waits_for_a_bundle_that_has_not_arrived():
