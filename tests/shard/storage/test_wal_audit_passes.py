@@ -1,11 +1,12 @@
 """Tests for WalAudit on synthetic write-ahead logs: which damage it finds, how soon, and how much it reads."""
 
 import errno
+import os
 from types import SimpleNamespace
 
 import pytest
 
-from cluster.shard.storage.wal.audit import PASS_MS, TIMESTAMP_MS, WalAudit
+from cluster.shard.storage.wal.audit import PASS_MS, READ_BYTES_MAX, TIMESTAMP_MS, WalAudit
 from cluster.shard.storage.wal.recovery import BLOCK_BYTES, encode_batch
 
 
@@ -78,6 +79,30 @@ def test_damage_near_the_end_is_reported_by_the_next_check_and_only_once(log, di
     log.overwrite(log.size - distance)
     assert log.check()
     assert log.watch(2 * PASS_MS) == 0
+
+
+def test_a_large_batch_is_read_in_portions(log, monkeypatch):
+    reads = []
+    pread = os.pread
+    monkeypatch.setattr(os, "pread", lambda file, count, at: reads.append(count) or pread(file, count, at))
+    for size in (100, 3 * READ_BYTES_MAX, READ_BYTES_MAX, 100):
+        log.append(size)
+        assert not log.check()
+    assert max(reads) <= READ_BYTES_MAX + BLOCK_BYTES
+
+
+@pytest.mark.parametrize("at", [READ_BYTES_MAX - 1, READ_BYTES_MAX, READ_BYTES_MAX + 6, 3 * READ_BYTES_MAX])
+def test_damage_in_any_portion_of_a_large_batch_is_reported_by_the_next_check(log, at):
+    log.append(3 * READ_BYTES_MAX)
+    log.overwrite(at)
+    assert log.check()
+
+
+def test_a_log_that_ends_inside_a_batch_is_reported(log):
+    log.append(3 * READ_BYTES_MAX)
+    log.size = 2 * READ_BYTES_MAX
+    os.truncate(log.path, log.size)
+    assert log.check()
 
 
 @pytest.mark.parametrize("block", range(5))

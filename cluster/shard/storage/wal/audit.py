@@ -28,6 +28,8 @@ PASS_MS: Final = 5_000.0
 """The time over which the reading of a whole log is spread."""
 SLICE_MS_MAX: Final = 1_000.0
 """The longest part of a pass that one check performs, so that a check after a pause is short too."""
+READ_BYTES_MAX: Final = 8 * BLOCK_BYTES
+"""The new bytes that are read at once. A buffer for a whole large checkpoint costs more in page faults than its check."""
 TIMESTAMP_MS: Final = 1_000.0
 """The coarsest resolution of a file's timestamp. Further changes within this time may leave it unchanged."""
 UNREADABLE: Final = (errno.ENOENT, errno.EIO)
@@ -57,6 +59,8 @@ class _AuditedLog:
         self._is_damaged = False
         self._size = 0
         """How many bytes have been validated."""
+        self._is_inside_batch = False
+        """Whether those bytes end inside a batch."""
         self._checksums: list[int] = []
         self._stamp = (0, 0)
         """The file's inode and change time."""
@@ -97,20 +101,28 @@ class _AuditedLog:
             return self._check_new_records(file, size) and self._check_blocks(file, elapsed_ms)
 
     def _check_new_records(self, file: BinaryIO, size: int) -> bool:
-        """Validate the records since the last check and the block before them, and remember their checksums."""
-        if size == self._size:
-            return True
+        """Validate the records since the last check."""
+        while self._size != size:
+            block_start = self._size - self._size % BLOCK_BYTES
+            if not self._check_up_to(file, min(size, block_start + READ_BYTES_MAX)):
+                return False
+        return not self._is_inside_batch
+
+    def _check_up_to(self, file: BinaryIO, size: int) -> bool:
+        """Validate the next records and the block before them, and remember their checksums."""
         last = max(0, len(self._checksums) - 1)
         start = last * BLOCK_BYTES
         known = self._size - start
         data = os.pread(file.fileno(), size - start, start)
 
-        if len(data) != size - start or walk_log(data, synced=-1, start=known).broken is not None:
+        broken = walk_log(data, synced=-1, start=known, inside=self._is_inside_batch).broken
+        if len(data) != size - start or broken not in (None, len(data)):
             return False
         if known and google_crc32c.value(data[:known]) != self._checksums[last]:
             return False
         self._checksums[last:] = [google_crc32c.value(data[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES)]
         self._size = size
+        self._is_inside_batch = broken is not None
         assert len(self._checksums) == math.ceil(size / BLOCK_BYTES), "each validated block has one checksum"
         return True
 

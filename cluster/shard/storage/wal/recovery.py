@@ -152,16 +152,16 @@ def apply_cuts(cuts: list[Truncation]) -> None:
             os.close(log)
 
 
-def walk_log(data: bytes, synced: int | None = None, start: int = 0) -> WalScan:
+def walk_log(data: bytes, synced: int | None = None, start: int = 0, *, inside: bool = False) -> WalScan:
     """Scan a log's records from offset `start`, at which a batch begins. `data` begins with a block.
 
     synced: if set, the checksums of later changes are verified too. RocksDB verifies all checksums, but cannot recognize an
         unsynced tail.
+    inside: whether a batch continues at `start` instead. A scan that ends inside a batch is broken at `len(data)`.
     """
     walk = WalScan()
     position = start
     size = len(data)
-    inside = False
     head = b""
     checked = False
 
