@@ -114,7 +114,7 @@ class Replicas:
         while not sliced.advance():
             pass
         result, changes = self._run_on_leader(invocation, budgets, before)
-        require_equal("slices", f"a dump that {channel} interrupted differs", sliced.finish(), result.state)
+        require_equal("slices", f"a dump that {channel} interrupted differs", b"".join(sliced.finish()), result.state)
         _require_same("reload", channel, result, expected)
         _check_output(channel, self._program.answers.redact(channel, payload, result.code, result.answer), *result.events)
         if ADDRESS.search(result.printed):

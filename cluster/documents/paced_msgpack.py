@@ -45,6 +45,15 @@ def header(markers: Markers, count: int) -> bytes:
     return long + count.to_bytes(4)
 
 
+def bytes_header(length: int) -> bytes:
+    """Return the shortest MessagePack header for a byte string."""
+    if length < 1 << 8:
+        return b"\xc4" + length.to_bytes(1)
+    if length < 1 << 16:
+        return b"\xc5" + length.to_bytes(2)
+    return b"\xc6" + length.to_bytes(4)
+
+
 def encode_fields(fields: dict[str, Any]) -> bytes:
     """Encode a map, any of whose values may be large."""
     return b"".join(list(_pieces(fields, 0)))

@@ -6,7 +6,7 @@ migration. The result is therefore the state at the end, and no older version of
 
 Work is measured by weight: a plain scalar weighs 1, and other values weigh more according to the time that encoding takes.
 
-Invariant: `finish` returns the same bytes as `StateRoot.dump`, whatever ran between the slices.
+Invariant: the parts that `finish` returns are the same bytes as `StateRoot.dump`, whatever ran between the slices.
 """
 
 from __future__ import annotations
@@ -79,12 +79,12 @@ class SlicedDump:
         self._spend(self._slice_weight + discarded)
         return self.is_ready
 
-    def finish(self) -> bytes:
-        """Encode whatever remains, and return the dump of the current state. This object must not be used afterward."""
+    def finish(self) -> list[bytes]:
+        """Encode whatever remains, and return the current state's dump in parts. This object must not be used afterward."""
         if self._caught_up:  # otherwise much may remain, and a whole dump is several times faster than its runs
             self._spend(math.inf)
         self.root._journal.trail = None
-        return b"".join(self._fields.parts(self.root)) if self._caught_up else self.root.dump()
+        return self._fields.parts(self.root) if self._caught_up else [self.root.dump()]
 
     def _spend(self, weight: float) -> None:
         journal = self.root._journal

@@ -35,6 +35,7 @@ RESERVED_MS: Final = 1_000.0
 class Load:
     """The load of one document, from its request until the cache has the result.
 
+    body: the checkpoint, until the load starts. A load that is queued behind others keeps none, and reads it again.
     fiber: set once the load has paused.
     entry: the documents of the entry at which apply waits for this load, if it does. They are not evicted.
     """
@@ -43,6 +44,7 @@ class Load:
     shard: ShardId
     program: Program
     memory_bytes: int
+    body: bytes | None = None
     fiber: Fiber | None = None
     live: LiveDocument | None = None
     entry: Collection[Name] = ()
@@ -86,7 +88,8 @@ def _run_slice(cache: DocumentCache, load: Load) -> bool:
     if load.fiber is not None:
         return FIBERS.resume(load.fiber)
 
-    body = cache.read_checkpoint(load.id)
+    body = load.body or cache.read_checkpoint(load.id)
+    load.body = None
     if body is None:
         raise StorageDamaged(f"the checkpoint of {load.id} has disappeared")
     try:

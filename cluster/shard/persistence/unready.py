@@ -128,10 +128,12 @@ class UnreadyDocuments:
 
     # -- loading -----------------------------------------------------------------------------------------------------
 
-    def begin_load(self, document: DocumentId, program: Program, checkpoint_bytes: int) -> NoReturn:
+    def begin_load(self, document: DocumentId, program: Program, body: bytes) -> NoReturn:
         """Queue the load of a document, and raise DocumentLoading."""
         assert document not in self.loads, "a second request waits for the first load, or finishes it"
-        load = Load(document, self._reads.shard, program, MEMORY_PER_BYTE * checkpoint_bytes)
+        load = Load(document, self._reads.shard, program, MEMORY_PER_BYTE * len(body))
+        if not self._budget.loads:
+            load.body = body
         self.loads = self.loads or {}
         self.loads[document] = load
         self._budget.loads[load] = None

@@ -112,6 +112,14 @@ def seal(family: Family, key: bytes, body: bytes) -> bytes:
     return _CHECKSUM.pack(crc32(body, crc32(key, _FAMILY_SEED[family]))) + body
 
 
+def seal_parts(family: Family, key: bytes, parts: list[bytes]) -> bytes:
+    """Like `seal`, for a large body in parts, which are copied only once."""
+    checksum = _FAMILY_SEED[family]
+    for part in (key, *parts):
+        checksum = crc32(part, checksum)
+    return b"".join([_CHECKSUM.pack(checksum), *parts])
+
+
 def unseal(family: Family, key: bytes, value: bytes) -> bytes:
     """Verify a stored value and return its body. Raises StorageDamaged unless `seal` produced it for this key."""
     body = value[CHECKSUM_BYTES:]

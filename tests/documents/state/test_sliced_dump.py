@@ -79,7 +79,7 @@ def test_slices_give_the_bytes_of_a_whole_dump(make_desk, seed, slice_bytes):
             (desk.journal.commit if chance.random() < 0.8 else desk.journal.rollback)()
         while not dump.advance():
             pass
-        assert dump.finish() == desk.root.dump()
+        assert b"".join(dump.finish()) == desk.root.dump()
 
 
 @pytest.mark.slow
@@ -89,7 +89,7 @@ def test_headers_have_their_shortest_form(make_desk, length):
     dump = SlicedDump(desk.root, 32 * length)
     while not dump.advance():
         pass
-    assert dump.finish() == desk.root.dump()
+    assert b"".join(dump.finish()) == desk.root.dump()
 
 
 @pytest.mark.parametrize("count", [200, 2_000])
@@ -117,4 +117,4 @@ def test_a_dump_ends_even_if_every_command_discards_it(make_desk):
     while not dump.advance():
         desk.run(lambda root: root.get("cells").reverse())
         assert desk.index < 500
-    assert dump.finish() == desk.root.dump()
+    assert b"".join(dump.finish()) == desk.root.dump()

@@ -177,5 +177,14 @@ def test_a_replay_creates_a_document_in_its_original_epoch() -> None:
 
 def test_a_partial_encoding_is_finished_only_if_it_is_of_the_current_state(exporter: Stage) -> None:
     for root, state in [(exporter.instance.tree, b"finished"), (object(), exporter.instance.dump())]:
-        dump = SimpleNamespace(root=root, finish=lambda: b"finished")
-        assert decode_record(document(exporter).record(dump)).state == state
+        dump = SimpleNamespace(root=root, finish=lambda: [b"fin", b"ished"])
+        assert decode_record(b"".join(document(exporter).record_parts(dump))).state == state
+
+
+@pytest.mark.parametrize("length", [0, 255, 256, 65_535, 65_536])
+def test_the_parts_of_a_checkpoint_are_the_bytes_of_the_whole(exporter: Stage, length: int, monkeypatch) -> None:
+    live = document(exporter)
+    live.overdue_ms = length  # with it, the array has a longer header
+    monkeypatch.setattr(type(live.instance), "dump", lambda _: bytes(length))
+    dump = SimpleNamespace(root=live.tree, finish=lambda: [bytes(length // 2), bytes(length - length // 2)])
+    assert b"".join(live.record_parts(dump)) == live.record()

@@ -52,10 +52,20 @@ def test_only_the_documents_of_an_entry_that_waits_for_a_load_are_reserved(disk)
 
 def test_a_load_whose_checkpoint_has_disappeared_is_dropped_as_damage(disk):
     with disk.batch() as batch:
-        disk.records.delete(batch, 0, name("a"))
+        disk.records.delete(batch, 0, name("b"))
     with pytest.raises(StorageDamaged, match="has disappeared"):
-        loads.advance(disk.cache, disk.cache.unready.loads[name("a")], 0.0)
-    assert list(disk.cache.unready.loads) == [name("b")]
+        loads.advance(disk.cache, disk.cache.unready.loads[name("b")], 0.0)
+    assert list(disk.cache.unready.loads) == [name("a")]
+
+
+def test_only_a_load_that_was_queued_behind_another_reads_its_checkpoint_again(disk):
+    cache = disk.cache
+    has_read = []
+    for load in list(cache.unready.loads.values()):
+        before = cache.budget.read_bytes
+        assert not loads.advance(cache, load, 0.0)
+        has_read.append(cache.budget.read_bytes > before)
+    assert has_read == [False, True]
 
 
 def test_a_checkpoint_that_breaks_an_invariant_is_damage():

@@ -40,6 +40,15 @@ def test_a_record_is_readable_only_under_its_generation(engine: Engine) -> None:
     assert CheckpointStore(engine, ShardId(4)).get(0, lobby) is None
 
 
+def test_a_record_can_be_stored_in_parts(engine: Engine) -> None:
+    store = CheckpointStore(engine, SHARD)
+    lobby = DocumentId("chat", "lobby")
+    batch = Batch()
+    store.put_parts(batch, 0, lobby, [b"bo", b"", b"dy"])
+    engine.write(batch)
+    assert store.get(0, lobby) == b"body"
+
+
 def test_scan_lists_one_space_by_prefix_in_order(engine: Engine) -> None:
     store = CheckpointStore(engine, SHARD)
     put(engine, store, 0, "chat/a/1", "chat/a/2", "chat/a", "chat/b", "chat/ä", "cha/a/1", "chat2/a/1")
