@@ -29,6 +29,11 @@ class DiscardedStates:
         """Whether another state may wait."""
         return self.enabled and len(self.waiting) < STATES_MAX
 
+    def free_later(self, items: list[Any]) -> None:
+        """Take over a list that the caller drops, if there is room."""
+        if self.has_room:
+            self.waiting.append(_drop_each(items))
+
     def free_portion(self) -> None:
         """Free some values of the oldest state."""
         assert self.waiting, "a node frees portions only while a state is waiting"
@@ -44,8 +49,7 @@ class FreedInPortions(list[Any]):
     """A long list, such as the writes of a bulk edit, whose items are freed between turns after its last user drops it."""
 
     def __del__(self) -> None:
-        if DISCARDED.has_room:
-            DISCARDED.waiting.append(_drop_each(self.copy()))
+        DISCARDED.free_later(self.copy())
 
 
 def _drop_each(items: list[Any]) -> Iterator[None]:

@@ -15,8 +15,9 @@ import gc
 import sys
 import weakref
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any, Final
 
 RETRY_MS_MIN: Final = 20.0
@@ -107,3 +108,11 @@ def thaw(objects: list[object]) -> None:
     addresses = list(map(id, objects))
     # No bytecode runs between the two calls, so no other thread can track an object in between, which would be fatal.
     deque(zip(map(_untrack, addresses), map(_track, addresses), strict=True), maxlen=0)
+
+
+def untrack_latest(tuples: Sequence[tuple[object, ...]]) -> None:
+    """Hide the tuples that were appended since the last call from the collector. What they refer to lives as long as they do.
+
+    The interpreter untracks tuples itself, but may crash when it frees an untracked object of another type.
+    """
+    deque(map(_untrack, map(id, takewhile(gc.is_tracked, reversed(tuples)))), maxlen=0)

@@ -32,7 +32,7 @@ wasm.engine.interpreter:JavaScript.load truth:awaitable
 WHOLE = """
 api.document:Document.__init_subclass__ declaration.aggregates:Aggregate.__init_subclass__
 declaration.links:_Arrived._moot_read execution.get_requests:_whole execution.instance:_discard_inputs
-discarded:FreedInPortions.__del__ handlers.alarms:PendingHandlers.__init__
+handlers.alarms:PendingHandlers.__init__
 handlers.alarms:PendingHandlers.reload handlers.messages:message_of
 handlers.refusals:constructor_of local_time.packing:installed_rules local_time.rules:_expand_transitions
 local_time.zones:_duration refusal:refusal_of sandbox.date_formats:_pattern sandbox.rounded_math:nearest

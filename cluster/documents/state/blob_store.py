@@ -25,7 +25,7 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.meter import charge, paced
 from cluster.documents.state import FieldSpec, Journal, Record, StateRoot, StateType
-from cluster.documents.state.journal import Write
+from cluster.documents.state.journal import Write, restored_by
 from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.state.values.blob import (
     Blob,
@@ -242,7 +242,7 @@ class DocumentBlobs:
             elif not isinstance(content, int) and content is not blob.data:
                 provide(blob, content)  # share one copy of identical contents
 
-        if any(_mentions(entry[1:]) and not _is_of_index(entry) for entry in journal.undo):
+        if any(_mentions(restored_by(entry)) and not _is_of_index(entry) for entry in journal.undo):
             named = {blob.hash for blob in self._fields.all(self._root)}
             for hash in [hash for hash in stored if hash not in named]:
                 content = stored.pop(hash)

@@ -14,16 +14,17 @@ import enum
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import starmap
-from operator import call, itemgetter
+from operator import call, itemgetter, setitem
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
-from cluster.documents import paced_msgpack
-from cluster.documents.discarded import FreedInPortions
+from cluster.documents import paced_msgpack, paced_values
+from cluster.documents.discarded import DISCARDED, FreedInPortions
 from cluster.documents.meter import ITEMS_PER_POINT, paced, pause_point
 from cluster.documents.state.errors import StaleHandle, WriteInReadHandler
+from cluster.foundation.frozen_heap import untrack_latest
 
 if TYPE_CHECKING:
     from cluster.documents.state.node import Node
@@ -220,10 +221,12 @@ class Journal:
 
         log = self.log
         if len(log) > ITEMS_PER_POINT:
-            writes = paced_msgpack.encode_container(list(map(_recorded, paced(log))))
+            recorded = list(map(_recorded, paced(log)))
+            writes = paced_msgpack.encode_container(recorded)
+            paced_values.free(recorded)
             if len(log) > FREED_AT_ONCE_MAX:
                 log = FreedInPortions(log)
-                self.undo = FreedInPortions(self.undo)
+                DISCARDED.free_later(self.undo)
         elif log:
             writes = _encode(list(map(_recorded, log)))
         else:
@@ -244,6 +247,14 @@ class Journal:
         if self.size < self.size_before:  # the writes retain the removed values
             size += self.size_before - self.size
         return Changes(self.index, log, writes, size)
+
+    def untrack(self) -> None:
+        """Keep the entries of a paused command out of the garbage collection that follows it, which cannot pause.
+
+        No cycle depends on the collector to see them: a write does not refer to the state, and `_end` drops the undo entries.
+        """
+        untrack_latest(self.log)
+        untrack_latest(self.undo)
 
     def unlog(self, logged: int) -> None:
         """Move the writes after the first `logged` ones to `unlogged`."""
@@ -327,6 +338,14 @@ class Journal:
 def fields_of(writes: Iterable[Write]) -> frozenset[str]:
     """Return the names of the top-level fields that were written. It runs no Python per write, so it needs no pause points."""
     return frozenset(map(_field, map(_path, writes)))
+
+
+def restored_by(entry: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the arguments of an undo entry, without the container that it changes.
+
+    Assignments pass their container to `setitem`, because a bound method would be an object that `Journal.untrack` misses.
+    """
+    return entry[2:] if entry[0] is setitem else entry[1:]
 
 
 def _undo_all(entries: list[tuple[Any, ...]]) -> None:

@@ -67,7 +67,12 @@ class BusyState(ABC):
         return LogIndex(self.live.first_unsaved or self.lacked)
 
     def hide(self) -> None:
-        """Make any use of the document's state fail an assertion, even through an older reference to the document."""
+        """Make any use of the document's state fail an assertion, even through an older reference to the document.
+
+        The garbage collector loses sight of the run's writes too.
+        """
+        if (tree := self.live.tree) is not None:
+            tree._journal.untrack()
         self.instance = self.live.instance
         if self.instance is not None:
             self.live.instance = _IN_USE

@@ -93,6 +93,37 @@ def test_a_command_that_removes_no_blob_does_not_scan_the_document(stage: Staged
     assert made.run("hang", picture=None).steps <= costs[10]
 
 
+BESIDE = """
+from cluster import Blob, Command, Document, Record, anyone, field, on
+class Frame(Record):
+    picture: Blob | None
+    views: int = 0
+class Wall(Document):
+    gate = anyone
+    frames: list[Frame] = field.public([])
+    slots: list[Blob | None] = field.public([])
+    named: dict[int, Blob | None] = field.public({})
+    @on.message
+    def hang(self, ctx: Command, count: int) -> None:
+        for n in range(count):
+            self.frames.append(Frame(Blob(b"tea")))
+            self.slots += [Blob(b"tea"), None]
+            self.named |= {len(self.named): Blob(b"tea"), len(self.named) + 1: None}
+    @on.message
+    def assign(self, ctx: Command) -> None:
+        self.frames[0].views += 1
+        self.slots[1] = Blob(b"tea")
+        self.named[1] = Blob(b"tea")
+"""
+
+
+def test_an_assignment_beside_a_blob_does_not_scan_the_document(stage: Staged) -> None:
+    small, large = stage(BESIDE), stage(BESIDE)
+    small.answer("hang", count=1)
+    large.answer("hang", count=50)
+    assert small.run("assign").steps == large.run("assign").steps
+
+
 def test_bytes_count_toward_the_bound_of_the_document(stage: Staged) -> None:
     made = stage(ALBUM, Settings(state_bytes_max=10_000))
     assert made.run("hang", picture=sent(b"x" * 9_000)).code is Code.OK

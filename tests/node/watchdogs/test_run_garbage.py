@@ -4,7 +4,7 @@ import builtins
 import gc
 import random
 import weakref
-from types import FunctionType
+from types import FunctionType, SimpleNamespace
 
 import pytest
 
@@ -12,10 +12,33 @@ from cluster.documents.fibers import FIBERS, pausable
 from cluster.documents.meter import METER, pause_point
 from cluster.node.watchdogs import run_garbage
 from cluster.node.watchdogs.gc_schedule import GcScheduler
+from cluster.shard.scheduling.busy import BusyCommand
+from tests.documents.conftest import Stage
 from tests.documents.pauses import paused, pausing
 from tests.seeds import seeds
 
 BOUND = 500
+SHEET = """
+from cluster import Command, Document, Record, anyone, field, on
+class Row(Record):
+    cents: int
+class Sheet(Document):
+    gate = anyone
+    rows: list[Row] = field.public([])
+    cells: list[int] = field.public([])
+    totals: dict[int, int] = field.public({})
+    @on.message
+    def fill(self, ctx: Command, count: int) -> None:
+        self.rows = [Row(0) for _ in range(count)]
+        self.cells = [0] * count
+        self.totals = {n: 0 for n in range(count)}
+    @on.message
+    def edit(self, ctx: Command) -> None:
+        for n, row in enumerate(self.rows):
+            row.cents += 1
+            self.cells[n] += 1
+            self.totals[n] += 1
+"""
 
 
 class Move:
@@ -88,6 +111,21 @@ def test_a_large_state_is_frozen_while_it_is_built(node):
     while not FIBERS.resume(fiber):
         node.turn()
         assert len(gc.get_objects()) < 2 * BOUND
+
+
+def test_no_collection_visits_the_writes_of_a_bulk_edit(node):
+    sheet = Stage(SHEET)
+    sheet.create()
+    sheet.answer("fill", count=BOUND)
+    node.turn()
+    live = SimpleNamespace(instance=sheet.instance, tree=sheet.instance.tree)
+    busy = BusyCommand(live, paused(run, sheet.answer, "edit"), 1, 0.0, None)
+    busy.hide()
+    while not busy.resume(50):
+        node.collector._runs.collect(0)
+        assert len(gc.get_objects()) < BOUND
+    busy.fiber.outcome()
+    assert sheet.view()["cells"] == [1] * BOUND
 
 
 @pytest.mark.parametrize("holder", ["cache", "error"])

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
+from operator import setitem
 from typing import Any, Final, TypeVar
 
 from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited, paced
@@ -314,7 +315,7 @@ class Dict(Keyed, MutableMapping[K, V]):
                     plain,
                     old if value_type.leaf else snapshot(old),
                 )
-                journal.undo.append((items.__setitem__, admitted, old))
+                journal.undo.append((setitem, items, admitted, old))
             else:
                 log(journal, self, value_type.size(new) + key_type.size(admitted), 0, ADD, (step,), value_type, plain, None)
 

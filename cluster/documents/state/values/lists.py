@@ -10,6 +10,7 @@ unchanged.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
+from operator import setitem
 from typing import Any, SupportsIndex, TypeVar, overload
 
 from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, paced, with_allowance
@@ -288,7 +289,7 @@ class List(Node, MutableSequence[T]):
             plain = item_type.to_plain(new)
             was = old if item_type.leaf else snapshot(old)
             log(journal, self, item_type.size(new), item_type.size(old), REPLACE, (at,), item_type, plain, was)
-            journal.undo.append((items.__setitem__, at, old))
+            journal.undo.append((setitem, items, at, old))
         items[at] = new
 
     def _moot_remove(self, at: int) -> None:
