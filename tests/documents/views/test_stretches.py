@@ -3,6 +3,7 @@
 import json
 import sys
 from collections import deque
+from itertools import pairwise
 
 import pytest
 
@@ -12,6 +13,7 @@ from cluster.documents.meter import METER, PAUSE_NOW
 from cluster.documents.runtime import Code
 from cluster.documents.state import apply_patch, journal
 from cluster.ids import Principal
+from cluster.node.watchdogs.preemption import STEPS_PER_CHECK
 from tests.counting import without_collections
 
 ALICE = Principal("alice", "acme")
@@ -95,6 +97,39 @@ def test_the_longest_stretch_is_the_same_at_ten_times_the_size(stage, monkeypatc
 
     small = measure(60)
     assert {what: lines for what, lines in measure(600).items() if lines > 1.5 * small[what]} == {}
+
+
+def test_a_pass_of_short_row_policies_checks_the_clock_throughout(stage, monkeypatch):
+    made = stage(SOURCE % (*KINDS["filtered"], "str(n)"))
+    made.answer("add", count=100)
+    checks = []
+
+    def on_point():
+        checks.append(None)
+        METER.pause_below = min(METER.steps_left - STEPS_PER_CHECK, PAUSE_NOW)
+
+    monkeypatch.setattr(METER, "on_point", on_point)
+    monkeypatch.setattr(METER, "pause_below", PAUSE_NOW)
+    assert made.instance.prepare(ALICE)
+    assert len(checks) >= 100
+
+
+@pytest.mark.parametrize("kind", ["table"])
+def test_a_view_builds_no_second_copy_of_the_rows(stage, monkeypatch, kind):
+    """The copy would be freed in one stretch."""
+    made = stage(SOURCE % (*KINDS[kind], KINDS[kind][2]))
+    made.answer("add", count=2_000)
+    blocks = []
+
+    def on_point():
+        blocks.append(sys.getallocatedblocks())
+        METER.pause_below = PAUSE_NOW
+
+    monkeypatch.setattr(METER, "on_point", on_point)
+    monkeypatch.setattr(METER, "pause_below", PAUSE_NOW)
+    with without_collections():
+        made.instance.view(ALICE, b"")
+    assert max(before - after for before, after in pairwise(blocks)) < 1_000
 
 
 def test_the_writes_of_a_bulk_edit_are_freed_between_turns(stage, monkeypatch):
