@@ -177,6 +177,11 @@ def frame_message(message: bytes) -> bytes:
     return PREFIX.pack(0, len(message)) + message
 
 
+def frame_parts(first: bytes, *rest: bytes) -> tuple[bytes, ...]:
+    """Like `frame_message`, for a message in several parts."""
+    return PREFIX.pack(0, len(first) + sum(map(len, rest))) + first, *rest
+
+
 class CompressedMessage(bytes):
     """A gRPC message that is still compressed.
 

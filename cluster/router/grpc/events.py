@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from google.protobuf.descriptor import Descriptor
+from msgspec.structs import replace
+
 from cluster.foundation.session.operations import Delta, Reply
 from cluster.router.grpc_errors import fill_error
 from cluster.v1 import documents_pb2 as wire
 
 RUN_MIN: Final = 4
 """The shortest run of replies for which run encoding saves space."""
+LARGE_BYTES: Final = 1024 * 1024
+"""The body of a larger event bypasses the protobuf library, which would copy it three times without yielding."""
+_LENGTH_DELIMITED: Final = 2
 
 
 def encode_events(response: wire.SessionResponse, events: list[Reply | Delta], *, runs: bool) -> None:
@@ -73,6 +79,43 @@ def encode_event(response: wire.SessionResponse, event: Reply | Delta) -> None:
             delta.base_arguments = event.from_arguments
     if event.failure is not None:
         fill_error(delta.error, event.failure)
+
+
+def encode_large(event: Reply | Delta) -> tuple[bytes, bytes]:
+    """Encode a `SessionResponse` with one successful event, in two parts. The second is the event's own payload or body."""
+    assert event.failure is None, "an error replaces the payload"
+    response = wire.SessionResponse()
+    body: bytes
+    if isinstance(event, Reply):
+        body = event.payload
+        encode_event(response, replace(event, payload=b""))
+        kind = "reply"
+        field = "payload"
+    else:
+        body = event.body
+        encode_event(response, replace(event, body=b""))
+        kind = "delta"
+        field = "view" if event.reset else "patch"
+
+    message = getattr(response.events[0], kind)
+    message.ClearField(field)
+    head: bytes = message.SerializeToString() + _field_header(message.DESCRIPTOR, field, len(body))
+    head = _field_header(wire.Event.DESCRIPTOR, kind, len(head) + len(body)) + head
+    head = _field_header(wire.SessionResponse.DESCRIPTOR, "events", len(head) + len(body)) + head
+    return head, body
+
+
+def _field_header(message: Descriptor, field: str, length: int) -> bytes:
+    return _varint(message.fields_by_name[field].number << 3 | _LENGTH_DELIMITED) + _varint(length)
+
+
+def _varint(number: int) -> bytes:
+    encoded = bytearray()
+    while number > 0x7F:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    encoded.append(number)
+    return bytes(encoded)
 
 
 def watch_response(event: Delta) -> wire.WatchResponse:

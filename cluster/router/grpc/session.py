@@ -13,7 +13,7 @@ from cluster.foundation.session.spreading import BALANCING
 from cluster.ids import check_key, check_space
 from cluster.router.auth.identity import Caller
 from cluster.router.auth.stream_token import StreamToken
-from cluster.router.grpc.events import encode_events
+from cluster.router.grpc.events import LARGE_BYTES, encode_events, encode_large
 from cluster.router.grpc.stream import GrpcStream, nobody_reads
 from cluster.router.port_state import PortState
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
@@ -181,14 +181,18 @@ class GrpcSession(GrpcStream):
                 if not events:
                     break
                 frame = wire.SessionResponse()
-                encode_events(frame, events, runs=session.takes_runs)
+                rest: tuple[bytes, ...] = ()
+                if size > LARGE_BYTES and len(events) == 1 and events[0].failure is None:
+                    rest = encode_large(events[0])
+                else:
+                    encode_events(frame, events, runs=session.takes_runs)
                 if self._leader_gateway is not None:
                     frame.leader_gateway = self._leader_gateway()
-                del events  # otherwise a large view is held three times while the client is not reading
+                del events  # otherwise their payloads are held three times while the client is not reading
                 if self._throttle is not None:
                     self._throttle.count()
-                await self._write_frame(frame)
-                del frame
+                await self._write_frame(frame, *rest)
+                del frame, rest
                 session.note_written(size)
                 if self._throttle is not None:
                     self._throttle.count()

@@ -54,22 +54,23 @@ class GrpcStream:
             if future.done() and not future.cancelled() and (error := future.exception()) is not None:
                 raise error
 
-    async def _write_frame(self, frame: Message) -> None:
-        self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, 0)
+    async def _write_frame(self, frame: Message, *rest: bytes) -> None:
+        """See `Call.write`."""
+        self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, rest, 0)
         try:
-            await self._call.write(frame)
+            await self._call.write(frame, *rest)
         finally:
             self._alarm.cancel()
 
-    def _look(self, frame: Message, unsent: int) -> None:
+    def _look(self, frame: Message, rest: tuple[bytes, ...], unsent: int) -> None:
         """End the stream if the client has read nothing since the last check.
 
         unsent: the unsent bytes of the frame at the last check, or 0 on the first check.
         """
-        unsent = unsent or frame.ByteSize()
+        unsent = unsent or frame.ByteSize() + sum(map(len, rest))
         left = self._call.unsent_bytes
         if left < unsent:
-            self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, left)
+            self._alarm = self._loop.call_later(self._limits.write_timeout_ms / 1000, self._look, frame, rest, left)
         else:
             self._end(nobody_reads())
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.foundation.session.operations import Delta, Emitted, Failure, Reply
-from cluster.router.grpc.events import RUN_MIN, encode_events
+from cluster.router.grpc.events import RUN_MIN, encode_events, encode_large
 from cluster.router.sessions import frames
 from cluster.v1 import documents_pb2 as wire
 from tests.router.scripted import attempt
@@ -36,6 +36,17 @@ def test_both_encodings_of_an_event_say_the_same():
             expected.events[1].delta.ClearField("base")
             expected.events[1].delta.ClearField("base_arguments")
         assert decoded == expected
+
+
+@pytest.mark.parametrize("size", [0, 127, 128, 1 << 14, 1 << 21])
+def test_a_large_event_is_encoded_around_its_own_body(size):
+    body = b"x" * size
+    emitted = [Emitted("Rolled", b"6", 3, 4)]
+    deltas = [Delta(8, 1, 2, 3, 4, reset, body, None, 6, 9, emitted, code="c0") for reset in (False, True)]
+    for event in (Reply(7, 2, 3, body), *deltas):
+        head, tail = encode_large(event)
+        assert tail is body
+        assert wire.SessionResponse.FromString(head + tail) == encode([event])
 
 
 def test_runs_expand_to_the_replies_that_they_replace():

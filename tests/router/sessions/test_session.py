@@ -519,6 +519,16 @@ async def test_a_client_that_does_not_read_the_first_frame_is_disconnected_after
         await asyncio.wait_for(session.run(), 60)
 
 
+async def test_a_large_reply_arrives_without_passing_through_protobuf(caller: Caller, monkeypatch: pytest.MonkeyPatch) -> None:
+    call = await caller.session()
+    await ask(call, [operation(1, "a", 1, create=wire.Create())])
+    monkeypatch.setattr(session_grpc, "LARGE_BYTES", 100_000)
+    monkeypatch.setattr(session_grpc, "encode_events", None)
+    payload = b'"%s"' % (b"x" * 200_000)
+    await call.write(wire.SessionRequest(operations=[echo(2, 2, payload)]))
+    assert [event.reply.payload for event in (await call.read()).events] == [payload]
+
+
 async def test_operations_reach_the_backend_unchanged() -> None:
     async with serving() as caller:
         seen = caller.backend.seen

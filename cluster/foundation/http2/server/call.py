@@ -23,6 +23,7 @@ from cluster.foundation.http2.messages import (
     CompressedMessage,
     MessageReader,
     frame_message,
+    frame_parts,
     trailers,
 )
 from cluster.foundation.http2.status import Metadata, StatusCode
@@ -169,9 +170,12 @@ class Call:
             self._protocol.let_come(self._stream, self._reader)
         return method.decode(message)
 
-    async def write(self, message: Any) -> None:
-        """Send a message, and wait until flow control and the socket have accepted it."""
-        self._send(self._route.method.encode(message))
+    async def write(self, message: Any, *rest: bytes) -> None:
+        """Send a message, and wait until flow control and the socket have accepted it.
+
+        rest: further parts of its encoding, which are queued without being copied.
+        """
+        self._send(self._route.method.encode(message), rest)
         if self._stream.unsent_bytes:
             self._room = self._protocol.loop.create_future()
             await self._room
@@ -353,12 +357,16 @@ class Call:
             if self._timer is not None:
                 self._timer.cancel()
 
-    def _send(self, message: bytes) -> None:
+    def _send(self, message: bytes, rest: tuple[bytes, ...]) -> None:
         connection = self._protocol.connection
         if not self._began:
             self._began = True
             connection.send_headers(self._stream, RESPONSE_HEAD)
-        connection.send_data(self._stream, frame_message(message))
+        if rest:
+            for part in frame_parts(message, *rest):
+                connection.send_data(self._stream, part)
+        else:
+            connection.send_data(self._stream, frame_message(message))
         self._protocol.wants_to_write()
 
     def _fail(self, failed: CallFailed) -> None:

@@ -49,8 +49,8 @@ class QueuedCall(Call):
             rest.close()
             self._release_reservation()
 
-    def _send(self, message: bytes) -> None:
-        super()._send(message)
+    def _send(self, message: bytes, rest: tuple[bytes, ...]) -> None:
+        super()._send(message, rest)
         self._line.step_aside(self._turn)
         self._release_reservation()
 
