@@ -21,6 +21,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from cluster.documents.meter import paced, pause_point
+from cluster.documents.paced_values import decode_json, encode_json
 from cluster.errors import InvalidPayload, TooLarge
 
 INTEGER_MAX: Final = 2**53 - 1
@@ -32,6 +33,7 @@ _NOT_DIGITS: Final = bytes(set(range(256)) - set(b"0123456789"))
 _STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _NOT_BRACKETS_OR_QUOTES: Final = _NOT_BRACKETS.replace(b'"', b"")
+_NOT_BEFORE_VALUES: Final = bytes(set(range(256)) - set(b",[{"))
 _LEVELS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change in nesting depth, as a signed byte: +1 or -1."""
 
@@ -57,8 +59,12 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int, large_floats: bool 
     _check_nesting(payload, depth_max)
 
     try:
-        value = decode(payload)
-        plain = encode(value) == payload
+        if len(payload) < SMALL_BYTES:
+            value = decode(payload)
+            plain = encode(value) == payload
+        else:
+            value = decode_json(payload)
+            plain = encode_json(value) == payload
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
 
@@ -122,6 +128,11 @@ def conversion_steps(value: object) -> int:
         steps += ARRAY_STEPS + VALUE_STEPS * len(inside)
         pending += [each for each in paced(inside) if each.__class__ is list or each.__class__ is dict]
     return steps
+
+
+def estimate_values(payload: bytes) -> int:
+    """Return roughly how many values a payload holds, without decoding it."""
+    return len(payload.translate(None, _NOT_BEFORE_VALUES))
 
 
 def has_short_numbers(payload: bytes) -> bool:

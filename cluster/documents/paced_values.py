@@ -1,4 +1,4 @@
-"""Sorts, encodes, hashes and frees large plain values with pause points, because a single call into C cannot pause.
+"""Sorts, encodes, decodes, hashes and frees large plain values with pause points, because a single call into C cannot pause.
 
 A value takes longer to build than to encode or free. Work that has not been asked to check its time slice (`Meter.pause_below`)
 therefore has only small values, and makes a single call.
@@ -11,10 +11,12 @@ from __future__ import annotations
 import hashlib
 import heapq
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
-from cluster.documents.canonical_json import encode
+import msgspec
+
 from cluster.documents.meter import ITEMS_PER_POINT, METER, pause_point
 
 T = TypeVar("T")
@@ -25,6 +27,12 @@ HASHED_BYTES_AT_ONCE: Final = 256 * 1024
 FIELDS_MAX: Final = 32
 DEPTH_MAX: Final = 3
 """Large containers are looked for inside those with up to `FIELDS_MAX` elements, down to this depth."""
+DECODED_BYTES_AT_ONCE: Final = 128 * 1024
+"""This much JSON takes about a millisecond to decode."""
+
+_encode: Final = msgspec.json.Encoder().encode
+_decode: Final = msgspec.json.Decoder().decode
+_split: Final = msgspec.json.Decoder(dict[str, msgspec.Raw] | list[msgspec.Raw]).decode
 
 
 def portions(container: Container) -> Iterator[Container]:
@@ -66,14 +74,14 @@ def _merged_portions(rest: Iterator[T]) -> Iterator[list[T]]:
 def encode_json(value: Any) -> bytes:
     """Like `canonical_json.encode`, with pause points."""
     if not METER.pause_below:
-        return encode(value)
+        return _encode(value)
     return b"".join(list(_json_pieces(value, 0)))
 
 
 def drain_json(container: Container) -> bytes:
     """Encode a container that the caller has no further use for, which may empty it."""
     if not METER.pause_below:
-        return encode(container)
+        return _encode(container)
     encoded = encode_json(container)
     free(container)
     return encoded
@@ -81,23 +89,52 @@ def drain_json(container: Container) -> bytes:
 
 def _json_pieces(value: Any, depth: int) -> Iterator[bytes]:
     if not is_container(value) or not value:
-        yield encode(value)
+        yield _encode(value)
         return
 
     is_map = isinstance(value, dict)
     separator = b"{" if is_map else b"["
     if holds_data(value, depth):
         for portion in portions(value):
-            yield separator + encode(portion)[1:-1]
+            yield separator + _encode(portion)[1:-1]
             separator = b","
     else:
         for each in value:
             yield separator
             if is_map:
-                yield encode({each: 0})[1:-2]  # any key becomes a string
+                yield _encode({each: 0})[1:-2]  # any key becomes a string
             yield from _json_pieces(value[each] if is_map else each, depth + 1)
             separator = b","
     yield b"}" if is_map else b"]"
+
+
+def decode_json(data: bytes) -> Any:
+    """Like `canonical_json.decode`, with pause points."""
+    if len(data) > DECODED_BYTES_AT_ONCE and METER.in_fiber:
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):  # the error must name a position in the whole text
+            return _decode_parts(data, 0)
+    return _decode(data)
+
+
+def _decode_parts(data: bytes, depth: int) -> Any:
+    pause_point()
+    # Splitting an array of scalars takes longer than decoding it.
+    if len(data) <= DECODED_BYTES_AT_ONCE or not data.startswith((b"{", b"[{", b"[[")):
+        return _decode(data)
+    parts = _split(data)
+    pause_point()
+    if _encode(parts) != data:  # a repeated key may hide an invalid value
+        return _decode(data)
+
+    if holds_data(parts, depth):
+        whole = type(parts)()
+        add = whole.update if isinstance(whole, dict) else whole.extend
+        for portion in portions(parts):
+            add(_decode(_encode(portion)))
+        return whole
+    if isinstance(parts, dict):
+        return {name: _decode_parts(bytes(part), depth + 1) for name, part in parts.items()}
+    return [_decode_parts(bytes(part), depth + 1) for part in parts]
 
 
 def blake2b(data: bytes, digest_size: int) -> bytes:

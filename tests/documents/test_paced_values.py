@@ -5,7 +5,7 @@ import weakref
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.documents import meter, paced_msgpack, paced_values
@@ -42,6 +42,27 @@ def test_encodings_equal_those_of_one_call(value):
         for damaged in (packed[:-1], packed + b"\0"):
             with pytest.raises(msgspec.DecodeError):
                 paced_msgpack.decode(damaged)
+
+
+def decoded(decode, text):
+    try:
+        return msgspec.json.encode(decode(text))
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        return repr(error)
+
+
+@given(VALUES, st.integers(0, 200), st.sampled_from([b"", b" ", b",", b"]", b"\xff", b"e999", b"\\ud800"]))
+@example([[1]], 16, b'1e999,"":')
+@example([[1], [2], [3], [4]], 19, b"e999")
+def test_json_is_decoded_or_rejected_as_by_one_call(value, at, inserted):
+    text = msgspec.json.encode({"other": [0], "": value})
+    text = text[:at] + inserted + text[at:]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(METER, "in_fiber", True)
+        patch.setattr(paced_values, "ITEMS_PER_POINT", 2)
+        patch.setattr(paced_values, "FIELDS_MAX", 3)
+        patch.setattr(paced_values, "DECODED_BYTES_AT_ONCE", 4)
+        assert decoded(paced_values.decode_json, text) == decoded(msgspec.json.decode, text)
 
 
 @pytest.mark.parametrize("beyond", range(-4, 2))

@@ -70,7 +70,7 @@ def check_answer(program: Program, kind: StateType, value: Any) -> None:
 
 def is_costly(program: Program, channel: str, payload: bytes) -> bool:
     """Return whether a message has or gains so many values that the gate must admit its sender before it is decoded."""
-    if payload.count(b",") + payload.count(b"[") + payload.count(b"{") > COSTLY.steps:
+    if canonical_json.estimate_values(payload) > COSTLY.steps:
         return True
     if not isinstance(program, DocumentProgram):
         return False

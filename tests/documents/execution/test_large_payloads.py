@@ -7,11 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.documents import canonical_json
+from cluster.documents import canonical_json, paced_values
 from cluster.documents.canonical_json import ARRAY_STEPS, SMALL_BYTES, VALUE_STEPS, conversion_steps
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.outbox import Delivery
+from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW
 from cluster.documents.runtime import DELIVER_CHANNEL, Code, Invocation, Limits, Outcome
 from cluster.errors import InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
@@ -57,6 +58,34 @@ def test_a_command_is_charged_for_its_payload_values_from_format_3_on() -> None:
         instance = opened(loaded(SOURCE, format=format))
         used[format] = run(instance, PAYLOAD).steps - run(instance, b'{"lists":[]}').steps
     assert used == {2: 0, 3: STEPS}
+
+
+def test_a_fiber_decodes_and_encodes_a_payload_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+    program = loaded(SOURCE)
+    instance = opened(program)
+    steps = run(instance, PAYLOAD).steps
+    decoded = []
+    freed = []
+
+    def decode(data: bytes) -> Any:
+        decoded.append(len(value := msgspec.json.decode(data)))
+        return value
+
+    def free(container: Any) -> None:
+        freed.append(len(container["lists"]))
+
+    monkeypatch.setattr(METER, "in_fiber", True)
+    monkeypatch.setattr(METER, "pause_below", PAUSE_NOW)
+    monkeypatch.setattr(METER, "on_point", lambda: setattr(METER, "pause_below", PAUSE_NOW))
+    monkeypatch.setattr(paced_values, "DECODED_BYTES_AT_ONCE", SMALL_BYTES)
+    monkeypatch.setattr(paced_values, "_decode", decode)
+    monkeypatch.setattr(paced_values, "free", free)
+    monkeypatch.setattr("cluster.documents.execution.program.free", free)
+
+    assert program.check_sent("take", PAYLOAD) == PAYLOAD
+    assert freed == [1_000, 1_000], "the canonical values, and the decoded ones"
+    assert run(instance, PAYLOAD).steps == steps
+    assert (max(decoded), sum(decoded)) == (ITEMS_PER_POINT, 2 * 1_000)
 
 
 def test_the_budget_ends_a_command_before_its_values_are_converted() -> None:
