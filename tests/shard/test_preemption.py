@@ -79,14 +79,14 @@ def test_a_run_that_pauses_again_goes_behind_the_others(cluster, replica):
     assert list(scheduler.busy) == [second, first]
 
 
-def test_only_the_largest_run_gets_slices_while_the_others_exceed_the_memory_budget(cluster, replica, monkeypatch):
+def test_only_the_largest_run_gets_slices_while_the_others_exceed_half_the_budget(cluster, replica, monkeypatch):
     cluster.client().submit(Kind.SEND, "b", "halt")
     scheduler = replica.services.scheduler
     cluster.world.run_until(lambda: len(scheduler.busy) == 2)
     first, second = scheduler.busy
     first.fiber.memory_bytes = 100
     second.fiber.memory_bytes = 101
-    for bytes_max, expected in ((100, first), (99, second)):
+    for bytes_max, expected in ((200, first), (199, second)):
         monkeypatch.setattr(PAUSED_WORK, "bytes_max", bytes_max)
         scheduler.grant_slice()
         assert scheduler.granted is expected
