@@ -114,7 +114,7 @@ def test_a_pass_of_short_row_policies_checks_the_clock_throughout(stage, monkeyp
     assert len(checks) >= 100
 
 
-@pytest.mark.parametrize("kind", ["table"])
+@pytest.mark.parametrize("kind", ["table", "dict", "list"])
 def test_a_view_builds_no_second_copy_of_the_rows(stage, monkeypatch, kind):
     """The copy would be freed in one stretch."""
     made = stage(SOURCE % (*KINDS[kind], KINDS[kind][2]))

@@ -497,6 +497,14 @@ class DictType(StateType):
         value_json = self.value.plain_to_json
         return {wire_key(key): value_json(item) for key, item in paced(plain.items())}
 
+    def to_json(self, value: Any) -> dict[str, Any]:
+        key_type = self.key
+        item_type = self.value
+        return {
+            key_type.wire_key(key_type.to_plain(key)): item_type.plain_to_json(item_type.to_plain(item))
+            for key, item in paced(value._items.items())
+        }
+
     def from_json(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
         check_depth(depth)
         if type(value) is not dict:

@@ -516,6 +516,9 @@ class ListType(StateType):
     def plain_to_json(self, plain: Any) -> list[Any]:
         return list(map(self.item.plain_to_json, paced(plain)))
 
+    def to_json(self, value: Any) -> list[Any]:
+        return list(map(self.item.plain_to_json, map(self.item.to_plain, paced(value._items))))
+
     def from_json(self, value: Any, depth: int = 0) -> List[Any]:
         check_depth(depth)
         if type(value) is not list:
