@@ -126,6 +126,21 @@ def test_a_turn_frees_discarded_states_for_a_limited_time(heap, monkeypatch, por
     assert len(discarded.waiting) == left
 
 
+@pytest.mark.parametrize(("portions", "is_paused", "first_ms"), [(3, False, 3), (99, False, 20), (3, True, 0)])
+def test_the_collection_after_a_run_waits_briefly_for_its_values_to_be_freed(heap, monkeypatch, portions, is_paused, first_ms):
+    discarded = SimpleNamespace(waiting=[None] * portions)
+    discarded.free_portion = discarded.waiting.pop
+    clock = SimpleNamespace(monotonic=lambda: 2 * (portions - len(discarded.waiting)) * gc_schedule.FREEING_S)
+    collected_ms = []
+    monkeypatch.setattr(gc_schedule, "DISCARDED", discarded)
+    monkeypatch.setattr(gc_schedule, "FIBERS", SimpleNamespace(paused=is_paused))
+    monkeypatch.setattr(gc_schedule, "time", clock)
+    monkeypatch.setattr(run_garbage, "collect_young", collected_ms.append)
+    for now_ms in range(30):
+        heap.collector.after_turn(now_ms)
+    assert collected_ms[0] == first_ms
+
+
 @pytest.mark.parametrize(
     ("remaining_mib", "limit_mib"), [(0, 960), (970, 1_008), (1_000, 1_016), (1_008, 1_024), (1_200, 1_500)]
 )
