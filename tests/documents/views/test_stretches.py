@@ -1,5 +1,6 @@
 """Tests that the work between two pause points of a patch or a view does not grow with the edit or the document."""
 
+import gc
 import json
 import sys
 from collections import deque
@@ -12,6 +13,7 @@ from cluster.documents.discarded import DISCARDED
 from cluster.documents.meter import METER, PAUSE_NOW
 from cluster.documents.runtime import Code
 from cluster.documents.state import apply_patch, journal
+from cluster.documents.state.patches.trace import assignments_patch
 from cluster.ids import Principal
 from cluster.node.watchdogs.preemption import STEPS_PER_CHECK
 from tests.counting import without_collections
@@ -130,6 +132,24 @@ def test_a_view_builds_no_second_copy_of_the_rows(stage, monkeypatch, kind):
     with without_collections():
         made.instance.view(ALICE, b"")
     assert max(before - after for before, after in pairwise(blocks)) < 1_000
+
+
+def test_a_patch_of_assignments_gives_the_collector_no_tuple_per_write(stage, monkeypatch):
+    made = stage(SOURCE % (*KINDS["table"], "str(n)"))
+    made.answer("add", count=1_000)
+    changes = made.run("assign", count=1_000).changes
+    tuples = []
+
+    def on_point():
+        tuples.append(sum(type(each) is tuple for each in gc.get_objects(0)))
+        METER.pause_below = PAUSE_NOW
+
+    monkeypatch.setattr(METER, "on_point", on_point)
+    monkeypatch.setattr(METER, "pause_below", PAUSE_NOW)
+    with without_collections():
+        gc.collect(0)
+        assert len(assignments_patch([changes], "rows")) == 1_000
+    assert max(tuples) - tuples[0] < 100
 
 
 def test_the_writes_of_a_bulk_edit_are_freed_between_turns(stage, monkeypatch):

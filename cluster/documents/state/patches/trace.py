@@ -56,15 +56,17 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
 
     The result equals that of `Trace.patch`, without the cost of a tree: no path can contain another, and none has moved.
     """
-    assigned: dict[Path, tuple[StateType, Any, Any]] = {}
+    # It holds the writes themselves, because a new tuple for each would lengthen the garbage collections during a large patch.
+    assigned: dict[Path, tuple[int, Path, Any, Any, Any]] = {}
     for change in changes:
-        for operation, path, kind, plain, old in paced(change.operations):
+        for write in paced(change.operations):
+            operation, path, kind, plain, _ = write
             if path[0] == field:
                 if operation != REPLACE or kind is None or not kind.leaf:
                     return None
-                assigned[path] = kind, assigned[path][1] if path in assigned else old, plain
+                assigned[path] = (operation, path, kind, plain, assigned[path][-1]) if path in assigned else write
     patch: Patch = []
-    for path, (kind, old, plain) in in_order(assigned.items()):
+    for _, path, kind, plain, old in map(assigned.__getitem__, in_order(assigned)):
         if int in map(type, path):
             return None  # array elements must be aligned
         patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
