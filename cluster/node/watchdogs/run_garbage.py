@@ -41,6 +41,11 @@ class RunGarbage:
         """Whether a run has ended since all unfrozen objects were last collected."""
         self._rests_until_ms = 0.0
 
+    @property
+    def has_run_ended(self) -> bool:
+        """Whether a run whose objects the last collection spared has ended since."""
+        return not self._first.keys() <= FIBERS.paused.keys()
+
     def collect(self, now_ms: float) -> None:
         """Collect the young objects and those of runs that have ended, and freeze the survivors that no paused run can own."""
         if not FIBERS.paused and not self._ids:
@@ -77,7 +82,7 @@ class RunGarbage:
         """Forget the runs that no longer need their objects spared, and attribute the young objects to the others."""
         young = len(self._ids)
         self._ids.extend(map(id, gc.get_objects(0)))
-        self._has_garbage |= not self._first.keys() <= FIBERS.paused.keys()
+        self._has_garbage |= self.has_run_ended
         firsts = {fiber: self._first.get(fiber, young) for fiber in FIBERS.paused}
         oldest = len(self._ids) - UNFROZEN_MAX
         self._first = {fiber: first for fiber, first in firsts.items() if fiber.holds_authors_objects or first > oldest}

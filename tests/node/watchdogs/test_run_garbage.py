@@ -4,14 +4,17 @@ import builtins
 import gc
 import random
 import weakref
+from collections import deque
+from itertools import repeat
 from types import FunctionType, SimpleNamespace
 
 import pytest
 
+from cluster.documents.discarded import DISCARDED
 from cluster.documents.fibers import FIBERS, pausable
 from cluster.documents.meter import METER, pause_point
 from cluster.node.watchdogs import run_garbage
-from cluster.node.watchdogs.gc_schedule import GcScheduler
+from cluster.node.watchdogs.gc_schedule import YOUNG_EVERY_MS, GcScheduler
 from cluster.shard.scheduling.busy import BusyCommand
 from tests.documents.conftest import Stage
 from tests.documents.pauses import paused, pausing
@@ -111,6 +114,21 @@ def test_a_large_state_is_frozen_while_it_is_built(node):
     while not FIBERS.resume(fiber):
         node.turn()
         assert len(gc.get_objects()) < 2 * BOUND
+
+
+def test_the_turn_that_ends_a_bulk_edit_and_starts_its_patch_has_no_collection(node, monkeypatch):
+    edit = paused(run, as_author, 1, 10)
+    node.turn()
+    assert FIBERS.resume(edit)
+    patch = paused(run, build, 1, 10)
+    monkeypatch.setattr(DISCARDED, "waiting", deque([repeat(None)]))
+
+    node.collector.after_turn(node.now_ms + YOUNG_EVERY_MS)
+    root = edit.outcome()
+    assert root() is not None
+    node.collector.after_turn(node.now_ms + 2 * YOUNG_EVERY_MS)
+    assert root() is None, "the collection waits only briefly"
+    node.finish(patch)
 
 
 def test_no_collection_visits_the_writes_of_a_bulk_edit(node):
