@@ -427,6 +427,7 @@ class MembershipRunner(Observer):
             await asyncio.sleep(plan.away_ms / 10_000)
             if plan.which % 2:
                 await self._until_logs_differ()
+            await self._until_upgraded()
             victim = self._steady_leader() or victim
             self._begin_step(f"{victim} dies while code is deployed")
             world.nodes[victim].down_until_ms = float("inf")
@@ -452,6 +453,29 @@ class MembershipRunner(Observer):
             if len({replica.raft.last_index for replica in replicas if not replica.leads}) > 1:
                 return
             await asyncio.sleep(GLANCE_S)
+
+    async def _until_upgraded(self) -> None:
+        """Wait briefly if a majority has compiled code to which the document of the steady load is not upgraded yet.
+
+        If a node of that majority died now, the leader would rightly hold writes until another node has compiled the code:
+        it may neither upgrade the document nor use its old access rules. The next write ends this state.
+        """
+        until_ms = self.world.now_ms + WAIT_MS_MAX + self._failover_ms
+        while self._is_upgrade_due() and self.world.now_ms < until_ms:  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(GLANCE_S)
+
+    def _is_upgrade_due(self) -> bool:
+        leader = self._steady_leader()
+        if leader is None:
+            return False
+        core = self.world.nodes[leader].core
+        shard = self.world.splits.shard_map.shard_of(*STEADY)
+        live = core.replicas[shard].cache.peek_metadata(*STEADY)
+        if live is None:
+            return False
+        following = core.metadata.space(live.id.space).next_code(live.id.key, live.code_hash)
+        compiled = [node for node in self.world.running() if following in node.core.programs.compilations.own]
+        return 2 * len(compiled) > len(self.world.first_names)
 
     def _can_be_missed(self, name: NodeId) -> bool:
         """Whether the others have a quorum without this node, and every replica has the committed log, applied or not."""
