@@ -86,7 +86,7 @@ class CompilationExchange:
             new = (codes - self._known) | (given - self._compilations.own)
             self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
             for code_hash in sorted(new):
-                self._compilations.arriving.setdefault(code_hash, {self._node, *self._connected} - self._ignored)
+                self._compilations.note_deployed(code_hash, {self._node, *self._connected}, self._ignored)
             self._ignored = set()
             self._known = codes
             self._deployments = deployments

@@ -29,11 +29,13 @@ class Compilations:
     revision: incremented by every change that may allow a document to be upgraded.
     """
 
-    __slots__ = ("_heard", "_lacked", "arriving", "engines", "own", "revision", "wanted")
+    __slots__ = ("_heard", "_ignored", "_lacked", "arriving", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
         """The engine that each node uses, by code hash and node."""
+        self._ignored: dict[bytes, set[NodeId]] = {}
+        """The nodes that may have reported each arriving bundle before this node knew of it."""
         self._lacked: dict[bytes, set[NodeId]] = {}
         """The nodes that were known not to have compiled each bundle whenever one of its reports was discarded."""
         self.own: set[bytes] = set()
@@ -41,6 +43,12 @@ class Compilations:
         self.wanted: dict[bytes, None] = {}
         self.arriving: dict[bytes, set[NodeId]] = {}
         self.revision = 1
+
+    def note_deployed(self, code_hash: bytes, connected: set[NodeId], ignored: set[NodeId]) -> None:
+        """Record that a bundle is arriving. `ignored` are the nodes that have recently reported unknown code."""
+        if code_hash not in self.arriving:
+            self.arriving[code_hash] = connected - ignored
+            self._ignored[code_hash] = ignored
 
     def note_compiled(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
         """Record that a node has compiled this code. Return whether that was unknown before."""
@@ -62,9 +70,13 @@ class Compilations:
             audible.discard(node)
 
     def note_connected(self, node: NodeId) -> None:
-        """Rely on a node's reports again, because it repeats them on a new connection."""
-        for audible in self.arriving.values():
-            audible.add(node)
+        """Rely on a node's reports again, because it repeats them on a new connection.
+
+        An ignored report is the exception: it may have been that repetition, because each direction connects separately.
+        """
+        for code_hash, audible in self.arriving.items():
+            if node not in self._ignored.get(code_hash, ()):
+                audible.add(node)
 
     def voters_changed(self) -> bool:
         """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
@@ -78,6 +90,7 @@ class Compilations:
         """Forget all code except `codes`."""
         kept = set(codes)
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
+        self._ignored = {code: nodes for code, nodes in self._ignored.items() if code in kept}
         self._lacked = {code: nodes for code, nodes in self._lacked.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
         self.own &= kept

@@ -332,14 +332,14 @@ def test_writes_wait_for_a_compilation_only_if_a_dead_node_has_been_part_of_a_qu
     assert code_of(world, "a") == bundle_hash(BUNDLE)
 
 
-@pytest.mark.parametrize("report", ["lost", "repeated", "early"])
+@pytest.mark.parametrize("report", ["lost", "repeated", "early", "before connecting"])
 def test_no_old_code_serves_if_a_missed_report_has_completed_a_quorum(report: str) -> None:
     world, client = started("a", shards=1)
     leader = world.leader("a")
     dying, unheard = world.others(leader)
     leader.core.code.compilations._compile = lambda code_hash: False
     leader.core.code.compilations.ask = lambda node, code_hash: None
-    if report == "early":
+    if report in ("early", "before connecting"):
         leader.receive(unheard.name, Lane.RAFT, CompiledItem(bundle_hash(SECOND), ""))
         unheard.core.code.compilations._compile = lambda code_hash: False
     else:
@@ -351,6 +351,8 @@ def test_no_old_code_serves_if_a_missed_report_has_completed_a_quorum(report: st
         world.run(100)
     elif report == "lost":
         leader.core.network.on_disconnected(unheard.name, False, world.now_ms)
+    elif report == "before connecting":  # each direction has its own connection, so the peer does not repeat its report
+        leader.core.network.on_connected(unheard.name, world.now_ms)
     dying.crash()
     world.reconnect()
     world.run(100)
