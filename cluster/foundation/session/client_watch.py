@@ -166,6 +166,11 @@ class WatchState:
         there = (delta.epoch, delta.index, delta.arguments)
         if delta.reset:
             if there[:2] < self.shown or (self.index >= 0 and there[:2] < here[:2]):
+                if self.query:
+                    # Its positions are cluster time, which a power failure or a restore can set back by hours. The first result
+                    # of a new subscription includes every acknowledged write, whatever its position.
+                    self.start_over()
+                    self.shown = (0, -1)
                 return DeltaFit.STALE
         elif (delta.from_epoch, delta.from_index, delta.from_arguments) != here:
             return DeltaFit.DUPLICATE if self.index >= 0 and there <= here else DeltaFit.GAP

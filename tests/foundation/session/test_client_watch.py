@@ -96,6 +96,17 @@ def test_a_full_view_that_was_requested_again_is_also_not_shown_if_it_is_older()
     assert shown(bench.step(Received([view(once_more, 2, epoch=2)]))) == [2]
 
 
+def test_a_live_query_continues_after_cluster_time_was_set_back() -> None:
+    bench = connected()
+    (operation,) = sent(bench.step(WatchOpened(1, "text", "", query="Texts.titles")))
+    bench.step(Received([view(operation, 0, epoch=7_200_000)]))
+    (resumed,) = bench.reconnect()
+    assert shown(bench.step(Received([view(resumed, 0, epoch=10)]))) == [], "it may be left over from an earlier subscription"
+    (fresh,) = sent(bench.after(50))
+    assert fresh.id != resumed.id
+    assert shown(bench.step(Received([view(fresh, 0, epoch=60)]))) == [0]
+
+
 def test_a_later_epoch_replaces_what_was_seen() -> None:
     bench, operation = watching()
     assert shown(bench.step(Received([view(operation, 1, epoch=2), delta(operation, 1, 2, epoch=2)]))) == [1, 2]

@@ -5,7 +5,7 @@ the updates: it publishes the next one only after all viewers were sent the prev
 no requests during the pause, so more viewers mean less load on the leaders.
 
 To clients, a live query looks like a watch of a document. Its positions are cluster time in milliseconds, so they increase even
-across gateways.
+across gateways. If cluster time is set back, as by a power failure, the client subscribes again and forgets its position.
 
 Invariant: a published result has a partial result from every shard of one shard map, and is not updated while one is missing. A
 viewer's first result includes every write that was acknowledged before the watch was opened.

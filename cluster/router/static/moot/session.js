@@ -189,7 +189,11 @@ class Watch {
   fit(delta, size) {
     const { view, position, base, arguments: version = 0, base_arguments: from = 0 } = delta;
     if (view !== undefined) {
-      if (compare(position, this.shown) < 0) return "stale";
+      if (compare(position, this.shown) < 0) {
+        // A query's positions are cluster time, which can be set back. A new subscription starts with a current result.
+        if (this.query) this.here = this.shown = undefined;
+        return "stale";
+      }
     } else if (!this.here || compare(base, this.here) || from !== this.shownVersion) {
       return this.here && (compare(position, this.here) || version - this.shownVersion) <= 0 ? "duplicate" : "gap";
     }
