@@ -13,10 +13,12 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, TypeVar, cast
 
 T = TypeVar("T")
 Runs = Callable[[Callable[[], None]], None]
+CANCELLATIONS_MAX: Final = 8
+"""A task may wait again while it handles a cancellation. Closing it instead fails if it waits inside an async generator."""
 
 
 def immediately(action: Callable[[], None]) -> None:
@@ -81,11 +83,12 @@ class SimulatedLoop:
 
     def _cancel(self) -> None:
         assert self._ending is not None
-        for task in list(self._tasks):
-            task.cancel()
-        while self._ending:
-            self._run(self._ending.popleft())
-        for task in self._tasks:  # these tasks never started, or wait again while they handle the cancellation
+        for _ in range(CANCELLATIONS_MAX):
+            for task in list(self._tasks):
+                task.cancel()
+            while self._ending:
+                self._run(self._ending.popleft())
+        for task in self._tasks:  # these tasks never started, or ignore cancellation
             task.get_coro().close()
         self._tasks.clear()
 

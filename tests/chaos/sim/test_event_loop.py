@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from contextlib import aclosing
 from types import SimpleNamespace
 
 import pytest
@@ -46,3 +47,29 @@ def test_a_loop_can_end_twice_while_a_task_handles_its_cancellation():
     loop.end_now()
     loop.end_now()
     assert not loop.busy
+
+
+def test_a_loop_ends_while_an_async_generator_handles_its_cancellation():
+    ended = []
+
+    async def numbers():
+        try:
+            await asyncio.sleep(1)
+            yield 1
+        finally:
+            try:
+                await asyncio.sleep(1)
+            finally:
+                ended.append(True)
+
+    async def work():
+        async with aclosing(numbers()) as each:
+            await anext(each)
+
+    due = []
+    loop = SimulatedLoop(SimpleNamespace(now_ms=0.0, after=lambda delay_ms, kind, *call: due.append(call)))
+    loop.begin(work())
+    action, *arguments = due.pop()
+    action(*arguments)
+    loop.end_now()
+    assert (ended, loop.busy) == ([True], False)
