@@ -47,6 +47,8 @@ class SimulatedLoop:
         self.handled: tuple[type[Exception], ...] = ()
         """The exception types that do not fail the run when a task from `create_task` raises them."""
         self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._due_steps: dict[asyncio.Handle, None] = {}
+        """The scheduled steps of tasks. Such a task receives a cancellation only through its step."""
         self._ending: deque[asyncio.Handle] | None = None
         self._loop = cast(asyncio.AbstractEventLoop, self)
 
@@ -83,6 +85,7 @@ class SimulatedLoop:
 
     def _cancel(self) -> None:
         assert self._ending is not None
+        self._ending.extend(self._due_steps)
         for _ in range(CANCELLATIONS_MAX):
             for task in list(self._tasks):
                 task.cancel()
@@ -114,8 +117,10 @@ class SimulatedLoop:
         handle = asyncio.Handle(callback, args, self._loop, context)
         if self._ending is not None:
             self._ending.append(handle)
-        else:
-            self._clock.after(0.0, "call", self._ready, handle)
+            return handle
+        if isinstance(getattr(callback, "__self__", None), asyncio.Task):
+            self._due_steps[handle] = None
+        self._clock.after(0.0, "call", self._ready, handle)
         return handle
 
     def call_at(
@@ -141,9 +146,14 @@ class SimulatedLoop:
 
     def _ready(self, handle: asyncio.Handle) -> None:
         if not handle.cancelled() and self._ending is None:
-            self._runs(lambda: self._run(handle))
+            self._runs(lambda: self._run_unless_ended(handle))
+
+    def _run_unless_ended(self, handle: asyncio.Handle) -> None:
+        if self._ending is None:
+            self._run(handle)
 
     def _run(self, handle: asyncio.Handle) -> None:
+        self._due_steps.pop(handle, None)
         if handle.cancelled():
             return
         outer = asyncio._get_running_loop()

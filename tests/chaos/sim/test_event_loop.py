@@ -49,12 +49,13 @@ def test_a_loop_can_end_twice_while_a_task_handles_its_cancellation():
     assert not loop.busy
 
 
-def test_a_loop_ends_while_an_async_generator_handles_its_cancellation():
+@pytest.mark.parametrize("seconds", [0, 1], ids=["due", "waiting"])
+def test_a_loop_ends_while_an_async_generator_handles_its_cancellation(seconds):
     ended = []
 
     async def numbers():
         try:
-            await asyncio.sleep(1)
+            await asyncio.sleep(seconds)
             yield 1
         finally:
             try:
