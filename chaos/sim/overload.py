@@ -27,7 +27,7 @@ from cluster.errors import DocumentExists, Overloaded
 from cluster.foundation.session.client_events import Frame
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.raft.config import RaftConfig
-from cluster.shard.proposals import proposer
+from cluster.shard.proposals import batcher, proposer
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -76,7 +76,8 @@ STALL_MS: Final = 150
 TRICKLE_MS: Final = 5
 """How long the leader applies nothing, and the interval between messages during that time."""
 UNAPPLIED_MAX: Final = proposer.UNAPPLIED_MAX
-"""The bound in a real node, which neither a seed nor a mutant changes."""
+ENTRIES_AT_ONCE: Final = batcher.ENTRIES_AT_ONCE
+"""The bounds in a real node, which neither a seed nor a mutant changes."""
 
 
 class Overload:
@@ -158,12 +159,14 @@ class Overload:
 
     @contextmanager
     def _pipelined(self) -> Iterator[None]:
-        """Lift the tiny limits that disable pipelining: one unapplied entry, and one entry in an append.
+        """Lift the tiny limits that disable pipelining: one unapplied entry, one entry in an append, and one in a step.
 
-        Under either, a leader and its followers would take turns, however well admission control works.
+        Under the first two, a leader and its followers would take turns, however well admission control works. Under the third,
+        entries of one command would limit the light user to one message per round trip.
         """
         with ExitStack() as patches:
             patches.enter_context(patch.object(proposer, "UNAPPLIED_MAX", max(2, proposer.UNAPPLIED_MAX)))
+            patches.enter_context(patch.object(batcher, "ENTRIES_AT_ONCE", ENTRIES_AT_ONCE))
             for node in self._world.running():
                 for replica in node.core.replicas.values():
                     state = replica.raft._state
