@@ -92,11 +92,14 @@ class FileStore:
         self._unwritten_parts[key] = data
 
     def complete(self, batch: Batch, hash: str, file: StoredFile) -> None:
-        """Mark a file as complete. The caller must have stored all chunks and verified their hash."""
+        """Mark a file as complete. The caller must have stored all chunks and verified their hash.
+
+        The new copy replaces an older one, whose chunks may have become corrupt since they were last read.
+        """
         batch.delete(_FILES, keys.file_receipt(file.receipt))
-        if self.find(hash) is not None:
-            _erase_parts(batch, file.receipt)
-            return
+        if (older := self.find(hash)) is not None:
+            _erase_parts(batch, older.receipt)
+            file = file._replace(archived=older.archived)
         _put(batch, keys.file_whole(hash), _encode(file))
         self._unwritten[hash] = file
 

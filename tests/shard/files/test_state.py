@@ -117,7 +117,16 @@ def test_a_node_without_an_archive_records_nothing_for_one():
     assert (node.files.named_now, node.files.settled, node.files.has_news) == ({}, {}, False)
 
 
-def test_a_second_copy_of_a_file_is_dropped_unless_the_first_is_corrupt():
+def test_a_new_upload_of_a_file_replaces_corrupt_chunks_that_nobody_has_read():
+    node = FileNode()
+    store = node.files.store
+    node.store(FILM)
+    node.engine.corrupt(Family.BUNDLES, keys.file_part(store.find(HASH).receipt, 0), b"rotten")
+    node.store(FILM)
+    assert store.part(store.find(HASH), 0) == FILM
+
+
+def test_a_second_copy_of_a_file_replaces_the_first_and_keeps_its_archived_flag():
     node = FileNode()
     node.files.note_archived(HASH, node.turn.batch)
     node.store(FILM)

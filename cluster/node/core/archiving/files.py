@@ -347,6 +347,8 @@ class FileShipper:
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
         """Read the next chunks of a file. Returns whether the current piece is complete."""
+        if (current := self._find(shipment.hash)) is not None:  # another upload of the file may have replaced its chunks
+            shipment.file = shipment.file._replace(receipt=current.receipt)
         last = min(part_count(shipment.file.size), shipment.done + PIECE_PARTS)
         while (number := shipment.done + len(shipment.parts)) < last:
             try:

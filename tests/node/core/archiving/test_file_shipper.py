@@ -184,6 +184,20 @@ def test_a_leader_waits_for_a_missing_file_until_it_arrives_or_is_dropped(arrive
     assert node.asked == [f"{FILES}{hash}/", str(FileName(hash, 0, TODAY))] * arrives
 
 
+def test_a_shipment_continues_when_another_upload_replaces_its_file():
+    node, _, hash = start(FILM)
+    for _ in range(10):
+        if not node.serve():
+            node.tick()
+        if node.asked:
+            break
+    assert len(node.asked) == 1
+    node.put_file(FILM)
+    node.run(1_000)
+    assert node.asked == [str(FileName(hash, number, TODAY)) for number in (0, 1)]
+    assert is_flagged(node, hash)
+
+
 @pytest.mark.parametrize("part", ["chunk", "metadata"])
 def test_a_corrupt_file_is_fetched_again_and_then_uploaded(part):
     node, shipper, hash = start(b"photo")
