@@ -21,7 +21,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.http.requests import Request
 from cluster.documents.http.webhooks import delivery_payload, webhook_sender
 from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
-from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,6 +48,7 @@ class Webhooks:
         self._world = world
         self._source = world.streams.named("webhooks")
         self._open = 0
+        self._keys = 0
         self._acknowledged: set[str] = set()
 
     def run(self) -> None:
@@ -80,12 +81,19 @@ class Webhooks:
         payload = delivery_payload(Request("POST", WEBHOOK_PATH + NAME, body=body), id)
         operation = Operation(0, Kind.SEND, SPACE, KEY, sender, HTTP_CHANNEL, payload, self._source.randbytes(16))
         self._open += 1
-        UnaryCall(self._world, self._source, operation, partial(self._answered, id)).start()
+        self._keys += 1
+        UnaryCall(self._world, self._source, operation, partial(self._answered, sender, id, body)).start()
 
-    def _answered(self, id: str, reply: Reply) -> None:
+    def _answered(self, sender: str, id: str, body: bytes, reply: Reply) -> None:
         self._open -= 1
         if reply.failure is None:
             self._acknowledged.add(id)
+        elif self._was_evicted(reply.failure):
+            self._deliver(sender, id, body)  # a provider redelivers after an error, and the gateway draws a new key
+
+    def _was_evicted(self, failure: Failure) -> bool:
+        """Whether a retry has found its response evicted, which is correct only if the document had too many keys to keep."""
+        return failure.details.get("key") == "forgotten" and self._keys > self._world.settings.keys_max
 
     def _await(self, what: str, done: Callable[[], bool]) -> None:
         if not self._world.run_until(self._world.now_ms + WITHIN_MS, done, 10.0):

@@ -28,8 +28,11 @@ from chaos.sim.scenario import Scenario, resized
 from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
 from chaos.sim.warm_up import warm_up
+from chaos.sim.webhooks import Webhooks
 from chaos.sim.world import World
-from cluster.foundation.session.operations import Kind
+from cluster.errors import OutcomeUnknown
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Kind, Reply
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.peers.lanes import Lane
@@ -162,3 +165,24 @@ def test_a_restore_revives_no_role_through_crashes() -> None:
     with cluster(scenario(LEDGER)) as world:
         RestoredRoles(world).run()
         assert world.marks["roles_restored"] == 1
+
+
+@pytest.mark.parametrize("sessions_max", [2, 64])
+def test_a_provider_redelivers_only_if_the_response_may_have_been_evicted(sessions_max: int, monkeypatch) -> None:
+    answered = Webhooks._answered
+    forgotten = Reply(1, failure=failure_of(OutcomeUnknown("evicted", key="forgotten")))
+    lost = []
+
+    def evicting(provider, sender, id, body, reply):
+        if id == "event0" and body != b"refuse" and lost.count(body) < 2:  # both scheduled deliveries of the round
+            lost.append(body)
+            reply = forgotten
+        answered(provider, sender, id, body, reply)
+
+    monkeypatch.setattr(Webhooks, "_answered", evicting)
+    with cluster(scenario(limits=replace(SMALL, sessions_max=sessions_max))) as world:
+        if sessions_max == 2:
+            Webhooks(world).run()
+        else:
+            with pytest.raises(Violation, match="event0"):
+                Webhooks(world).run()
