@@ -175,9 +175,16 @@ def _late_link(world: World, script: Script) -> bool:
     variant = _variant(world, "exported to a latecomer")
     world.subject.deploy(variant.Subject)
     world.run_each(script)
-    _deploy_while_dormant(world, world.code.subject)
-    world.subject.beside(variant.Latecomer).visitor(VIEWER).view()
-    return True
+    old_code = _code_hash(world)
+    with world.unlinked():  # a deployment upgrades the source of an existing link at once
+        _deploy_while_dormant(world, world.code.subject)
+        was_outdated = _code_hash(world) == old_code
+        world.subject.beside(variant.Latecomer).visitor(VIEWER).view()
+    return was_outdated
+
+
+def _code_hash(world: World) -> bytes:
+    return world.subject.node.document(world.subject.document).code_hash
 
 
 def _opened_aggregate(world: World, script: Script) -> bool:

@@ -366,6 +366,7 @@ EXITS: Final = {
         members=_EXPORT,
         beside="class Reader(Document):\n    gate = anyone\n"
         '    source = link(Subject.exported, key=lambda self: "document")\n\n'
+        "    @on.delete\n    def remove(self, ctx: Command) -> bool:\n        return True\n\n"
         "    @read.view\n    def got(self) -> Note | None:\n        return self.source.value",
     ),
     "aggregate": LeakPath(

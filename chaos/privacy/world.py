@@ -26,6 +26,7 @@ from cluster.shard.model.entries import CommandKind
 from cluster.shard.scheduling.scheduler import handler_of
 from cluster.shard.system.program import JOIN_CHANNEL
 from cluster.simulate import Simulation, simulate
+from cluster.simulate.document import CREATOR
 from cluster.simulate.node import NODE
 
 SESSION_BYTES: Final = 16
@@ -106,6 +107,15 @@ class World:
         self.subject.settle()
         node.close_stream(stream)
         self._send([[Step("show", "", is_hidden=False)]])
+
+    @contextlib.contextmanager
+    def unlinked(self) -> Iterator[None]:
+        """Delete the reader for the length of a `with` block, so that no link keeps the subject in use."""
+        assert self._reader is not None, "only a class with an export has a reader"
+        creator = self._reader.visitor(CREATOR)
+        creator.delete()
+        yield
+        creator.create()
 
     def _send(self, commands: Script) -> None:
         node, replies, operations = self.subject.node, list[Reply | Delta](), []

@@ -85,3 +85,10 @@ def test_a_circumstance_counts_only_if_the_product_took_its_path() -> None:
         case = Case.parse(f"field/field policy/plain/{exit}/hidden write/crowd")
         matrix.run_class(case.shape, [case])
         assert (pair not in matrix.unreached) is forms_groups
+
+
+@pytest.mark.slow
+def test_a_late_link_meets_a_source_with_outdated_code() -> None:
+    matrix = Matrix(1)
+    matrix.run_named("field/field policy/plain/export/hidden write/late link")
+    assert (("action", "hidden write"), ("circumstance", "late link")) in matrix.reached
