@@ -349,13 +349,35 @@ def test_a_failed_stream_ends_its_watches_and_answers_each_operation_in_hand_onc
     node.respond("n1", stream, Reply(2))
     node.take_sent()
 
-    node.streams.fail(stream, error, [Reply(0), Reply(1), Reply(2), Reply(3), Delta(4, 0, 0, 0, 0)])
+    node.streams.fail(stream, error, [Reply(0), Reply(2), Reply(3), Delta(4, 0, 0, 0, 0)])
     node.respond("n1", stream, Reply(3), Reply(4))
     events = node.take_events(stream)
     assert summarize(events) == [(1, "UNAVAILABLE"), (2, None), (3, "UNAVAILABLE"), (4, None)]
     assert (events[0].epoch, events[0].index, events[0].reset) == (2, 5, False)
     assert (list_kinds(wait(node)), node.take_events(other)) == ([("n1", Kind.UNWATCH)], [])
     reporter.connection_failed.assert_called_once_with(None, error)
+
+
+def test_a_watch_whose_confirmation_is_lost_in_a_failed_delivery_still_gets_a_response(node):
+    node.context.containment.reporter = Mock()
+    stream = start_watch(node, confirmed=False)
+    node.respond("n1", stream, Reply(1))
+
+    node.streams.fail(stream, RuntimeError(), node.take_events(stream))
+    events = node.take_events(stream)
+    assert summarize(events) == [(1, "UNAVAILABLE")]
+    assert isinstance(events[0], Reply)
+
+
+def test_a_failure_while_a_confirmed_watch_is_reopened_causes_no_second_response(node, monkeypatch):
+    node.context.containment.reporter = Mock()
+    stream = start_watch(node)
+    monkeypatch.setattr(streams.Streams, "_on_watch_reply", Mock(side_effect=RuntimeError))
+
+    node.respond("n1", stream, Reply(1))
+    events = node.take_events(stream)
+    assert summarize(events) == [(1, "UNAVAILABLE")]
+    assert isinstance(events[0], Delta)
 
 
 @pytest.mark.parametrize("is_open", [True, False], ids=["ended", "refused"])
