@@ -572,6 +572,37 @@ class Admission:
     def _overflows(self) -> bool:
         return self.commands > COMMANDS_MAX or (self._payloads_bytes > PAYLOADS_BYTES_MAX and self.commands > 1)
 
+    def _merge_backlogs(self) -> None:
+        """Move all commands behind their principal's waiting commands for the same document, ahead of their turn.
+
+        Shedding ranks flows. A backlog in two flows would look half as long, and lose older commands before newer ones.
+        """
+        for flows in self._queue.by_space():
+            clients = [flow for flow in flows if isinstance(flow, _Commands)]
+            waiting = {flow.principal for flow in clients if flow.key is not None}
+            for flow in clients:
+                if flow.key is None and flow.principal in waiting:
+                    self._move_to_waiting(flow)
+
+    def _move_to_waiting(self, flow: _Commands) -> None:
+        """Move those commands of a principal's main flow whose documents have a flow of their own."""
+        batches = flow.batches
+        flow.batches = deque()
+        counted = flow.counted
+        moved = []
+        for number, stream, operations in batches:
+            kept = []
+            for operation in operations:
+                if self._joins_waiting(number, stream, operation):
+                    moved.append(operation)
+                    flow.counted -= counted > 0
+                else:
+                    kept.append(operation)
+                counted -= 1
+            if kept:
+                flow.batches.append((number, stream, kept))
+        self._count(flow, moved, -1)
+
     def refuse(self, now_ms: float) -> list[ShedCommand]:
         """Remove and return the commands that would wait too long.
 
@@ -580,6 +611,8 @@ class Admission:
         """
         if now_ms < self._look_ms and not self._overflows:
             return NO_ITEMS
+        if self._waiting_flows and self._crowded_since_ms is not None and now_ms >= self._look_ms:
+            self._merge_backlogs()
         self._look_ms = now_ms + LOOK_MS
 
         used_at_ms = math.inf if self._overflows else now_ms  # past usage takes no memory, so it does not count in an overflow

@@ -580,6 +580,23 @@ def test_a_suspended_command_is_overtaken_only_by_those_for_other_documents():
     assert [each.id for _, operations in admission.take(leader.now_ms).arrived for each in operations] == [1, 2]
 
 
+def test_a_backlog_that_is_partly_suspended_loses_its_newest_commands():
+    leader = Leader()
+    stream = (NodeId("n1"), 1)
+    admission = leader.admission
+    other = replace(command(300, "ann"), key="hall")
+    admission.postpone([(stream, command(number, "ann"), Wait(NEXT_ENTRY)) for number in range(150)], leader.now_ms)
+    admission.add([(stream, [other, *[command(number, "ann") for number in range(150, 300)]])], leader.now_ms)
+    admission.refuse(leader.now_ms)
+    for _ in range(8):
+        admission.record_applied(leader.now_ms, 0.0, [])
+
+    refused = admission.refuse(leader.now_ms + PATIENCE_MS)
+    assert [each.operation.id for each in refused] == list(range(199, 300))
+    assert admission.commands == 200
+    assert [each.id for _, operations in admission.take_all().arrived for each in operations if each != other] == [*range(199)]
+
+
 def test_cheap_background_commands_fill_their_window_and_expensive_ones_are_left_to_the_slow_lane():
     scheduler = Scheduler()
     admission, cost = Admission(scheduler, ShardId(1)), scheduler.cost_of(("chat", CommandKind.ALARM, ""))
