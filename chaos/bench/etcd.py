@@ -30,6 +30,7 @@ import psutil
 from chaos.bench import h2load
 from chaos.bench.h2load import Concurrency, Load
 from chaos.bench.measuring import RunFailed, cpu_s
+from cluster.router.grpc.events import varint
 from cluster.tools.local.ports import choose_ports
 
 PUT = "etcdserverpb.KV/Put"
@@ -43,17 +44,6 @@ CALL_TIMEOUT_S = 5
 
 class EtcdFailed(RunFailed):
     """An error for an etcd cluster that did not become healthy, or that did not apply exactly the requests sent."""
-
-
-def varint(value: int) -> bytes:
-    """Protobuf's base-128 encoding of a non-negative integer."""
-    assert value >= 0
-    out = bytearray()
-    while value > 0x7F:
-        out.append(value & 0x7F | 0x80)
-        value >>= 7
-    out.append(value)
-    return bytes(out)
 
 
 def encode_put(key: bytes, value: bytes) -> bytes:

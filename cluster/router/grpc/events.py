@@ -106,10 +106,12 @@ def encode_large(event: Reply | Delta) -> tuple[bytes, bytes]:
 
 
 def _field_header(message: Descriptor, field: str, length: int) -> bytes:
-    return _varint(message.fields_by_name[field].number << 3 | _LENGTH_DELIMITED) + _varint(length)
+    return varint(message.fields_by_name[field].number << 3 | _LENGTH_DELIMITED) + varint(length)
 
 
-def _varint(number: int) -> bytes:
+def varint(number: int) -> bytes:
+    """Return protobuf's base-128 encoding of a non-negative integer."""
+    assert number >= 0, "a negative number has another encoding"
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
