@@ -595,7 +595,8 @@ class Admission:
             for operation in operations:
                 if self._joins_waiting(number, stream, operation):
                     moved.append(operation)
-                    flow.counted -= counted > 0
+                    if counted > 0:
+                        flow.counted -= 1
                 else:
                     kept.append(operation)
                 counted -= 1
