@@ -23,6 +23,7 @@ from cluster.client.connection.codec import encode_frame
 from cluster.errors import ClusterError
 from cluster.foundation.session.client_events import Frame
 from cluster.foundation.session.operations import Delta, Operation, Reply
+from cluster.foundation.session.runs import Runs
 from cluster.router.auth.identity import Caller
 from cluster.router.backend import Deliver, Follow
 from cluster.router.limits import Limits
@@ -171,7 +172,7 @@ class SessionStream(Stream):
 
     def _take(self, frame: Frame) -> None:
         self._open_watches.arrived(frame.operations)
-        request = encode_frame(frame)
+        request = encode_frame(frame, Runs.COLUMNS)
         self._inside(lambda session: session.take(request))
 
     def _write(self, session: Session) -> None:

@@ -1367,8 +1367,8 @@ class SessionRequest(_message.Message):
 
     @_builtins.property
     def sends(self) -> _containers.RepeatedCompositeFieldContainer[Global___SendRun]:
-        """Batches of messages in a compact encoding. Each batch is addressed to one document. The batches execute after `operations`.
-        Supported only if the gateway sets `Opened.takes_runs`.
+        """Batches of messages in a compact encoding. The batches execute after `operations`. Supported only if the gateway sets
+        `Opened.takes_runs`.
         """
 
     @_builtins.property
@@ -1546,8 +1546,8 @@ Global___UserResponse: _TypeAlias = UserResponse  # noqa: Y015
 
 @_typing.final
 class SendRun(_message.Message):
-    """A compact batch of consecutive messages to one channel of one document. Each message is a separate operation with its own
-    reply.
+    """A compact batch of messages to one channel, either of one document or, with `keys`, of any documents in one space. Each
+    message is a separate operation with its own reply. An invalid name or number rejects the whole batch.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1558,6 +1558,9 @@ class SendRun(_message.Message):
     FIRST_SEQUENCE_FIELD_NUMBER: _builtins.int
     ACKED_THROUGH_FIELD_NUMBER: _builtins.int
     PAYLOADS_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    SEQUENCES_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGMENTS_FIELD_NUMBER: _builtins.int
     channel: _builtins.str
     """The name of the handler."""
     first_id: _builtins.int
@@ -1574,6 +1577,18 @@ class SendRun(_message.Message):
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """One payload per message, as in `Send.payload`."""
 
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """One document key per message, instead of the key in `document`. Supported only if the gateway sets `Opened.takes_columns`."""
+
+    @_builtins.property
+    def sequences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `keys`, one sequence number per message, instead of `first_sequence`."""
+
+    @_builtins.property
+    def acknowledgments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `keys`, one acknowledgment per message, instead of `acked_through`."""
+
     def __init__(
         self,
         *,
@@ -1583,10 +1598,13 @@ class SendRun(_message.Message):
         first_sequence: _builtins.int = ...,
         acked_through: _builtins.int = ...,
         payloads: _abc.Iterable[_builtins.bytes] | None = ...,
+        keys: _abc.Iterable[_builtins.str] | None = ...,
+        sequences: _abc.Iterable[_builtins.int] | None = ...,
+        acknowledgments: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acked_through", b"acked_through", "channel", b"channel", "document", b"document", "first_id", b"first_id", "first_sequence", b"first_sequence", "payloads", b"payloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acked_through", b"acked_through", "acknowledgments", b"acknowledgments", "channel", b"channel", "document", b"document", "first_id", b"first_id", "first_sequence", b"first_sequence", "keys", b"keys", "payloads", b"payloads", "sequences", b"sequences"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1606,6 +1624,7 @@ class Open(_message.Message):
     TAKES_RUNS_FIELD_NUMBER: _builtins.int
     RESUMES_FIELD_NUMBER: _builtins.int
     NEAR_FIELD_NUMBER: _builtins.int
+    TAKES_COLUMNS_FIELD_NUMBER: _builtins.int
     session: _builtins.bytes
     """The session ID: a 16-byte UUID version 7 (RFC 9562). A document uses the UUID's timestamp to distinguish a new session from
     an old one that the document may have evicted. If the timestamp is more than 5 seconds ahead of the gateway's clock, the
@@ -1623,6 +1642,8 @@ class Open(_message.Message):
     if the session belongs to another principal. Over gRPC, a later frame may also set this field, and it is ignored for
     anonymous users.
     """
+    takes_columns: _builtins.bool
+    """Whether the client supports `ReplyRun.ids`. It requires `takes_runs`."""
     @_builtins.property
     def near(self) -> Global___Document:
         """A document whose leader the client wants to connect to; see `SessionResponse.leader_gateway`. The document need not exist.
@@ -1637,10 +1658,11 @@ class Open(_message.Message):
         takes_runs: _builtins.bool = ...,
         resumes: _builtins.bool = ...,
         near: Global___Document | None = ...,
+        takes_columns: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["near", b"near"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_name", b"client_name", "near", b"near", "resumes", b"resumes", "session", b"session", "takes_runs", b"takes_runs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_name", b"client_name", "near", b"near", "resumes", b"resumes", "session", b"session", "takes_columns", b"takes_columns", "takes_runs", b"takes_runs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2180,6 +2202,7 @@ class Opened(_message.Message):
     TOKEN_EXPIRES_MS_FIELD_NUMBER: _builtins.int
     TAKES_USERS_FIELD_NUMBER: _builtins.int
     TAKES_WORK_FIELD_NUMBER: _builtins.int
+    TAKES_COLUMNS_FIELD_NUMBER: _builtins.int
     frame_bytes_max: _builtins.int
     """The maximum size of a request frame, in bytes."""
     operations_max: _builtins.int
@@ -2206,6 +2229,8 @@ class Opened(_message.Message):
     """Whether the gateway supports `Sessions`."""
     takes_work: _builtins.bool
     """Whether the connection can also carry a `Work` stream, in frames with the member `work`. Set only on WebSockets."""
+    takes_columns: _builtins.bool
+    """Whether the gateway supports `SendRun.keys`."""
     @_builtins.property
     def gateways(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The gateways of other nodes, as `host:port`, to which the client can fail over if this gateway and all of the client's
@@ -2228,10 +2253,11 @@ class Opened(_message.Message):
         token_expires_ms: _builtins.int = ...,
         takes_users: _builtins.bool = ...,
         takes_work: _builtins.bool = ...,
+        takes_columns: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "frame_bytes_max", b"frame_bytes_max", "gateways", b"gateways", "open_operations_max", b"open_operations_max", "operations_max", b"operations_max", "payload_bytes_max", b"payload_bytes_max", "principal", b"principal", "takes_runs", b"takes_runs", "takes_users", b"takes_users", "takes_work", b"takes_work", "time_ms", b"time_ms", "token_expires_ms", b"token_expires_ms", "watches_max", b"watches_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "frame_bytes_max", b"frame_bytes_max", "gateways", b"gateways", "open_operations_max", b"open_operations_max", "operations_max", b"operations_max", "payload_bytes_max", b"payload_bytes_max", "principal", b"principal", "takes_columns", b"takes_columns", "takes_runs", b"takes_runs", "takes_users", b"takes_users", "takes_work", b"takes_work", "time_ms", b"time_ms", "token_expires_ms", b"token_expires_ms", "watches_max", b"watches_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2311,13 +2337,16 @@ Global___Event: _TypeAlias = Event  # noqa: Y015
 
 @_typing.final
 class ReplyRun(_message.Message):
-    """A compact batch of consecutive successful replies."""
+    """A compact batch of successful replies."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     FIRST_ID_FIELD_NUMBER: _builtins.int
     FIRST_POSITION_FIELD_NUMBER: _builtins.int
     PAYLOADS_FIELD_NUMBER: _builtins.int
+    IDS_FIELD_NUMBER: _builtins.int
+    EPOCHS_FIELD_NUMBER: _builtins.int
+    INDEXES_FIELD_NUMBER: _builtins.int
     first_id: _builtins.int
     """The ID of the first operation. The following replies have consecutive IDs."""
     @_builtins.property
@@ -2328,16 +2357,31 @@ class ReplyRun(_message.Message):
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """One payload per operation, as in `Reply.payload`."""
 
+    @_builtins.property
+    def ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """One operation ID per reply, instead of `first_id`. Sent only if the client set `Open.takes_columns`."""
+
+    @_builtins.property
+    def epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `ids`, the epoch of each reply's position, instead of `first_position`."""
+
+    @_builtins.property
+    def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `ids`, the index of each reply's position."""
+
     def __init__(
         self,
         *,
         first_id: _builtins.int = ...,
         first_position: Global___Position | None = ...,
         payloads: _abc.Iterable[_builtins.bytes] | None = ...,
+        ids: _abc.Iterable[_builtins.int] | None = ...,
+        epochs: _abc.Iterable[_builtins.int] | None = ...,
+        indexes: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["first_position", b"first_position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_id", b"first_id", "first_position", b"first_position", "payloads", b"payloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epochs", b"epochs", "first_id", b"first_id", "first_position", b"first_position", "ids", b"ids", "indexes", b"indexes", "payloads", b"payloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -31,7 +31,6 @@ LONGER = {
     "cli/space/deploy.py:deploy": 91,
     "cli/space/restore.py:restore": 105,
     "cli/space/transfer.py:import_": 114,
-    "client/connection/codec.py:encode_frame": 80,
     "client/connection/driver.py:Connection.__init__": 79,
     "documents/declaration/aggregates.py:read_aggregates": 78,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,

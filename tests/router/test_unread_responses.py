@@ -164,10 +164,13 @@ async def test_the_public_token_does_not_bypass_the_limit_over_grpc(method: str,
 
 
 @pytest.mark.slow
-async def test_an_anonymous_grpc_client_gets_all_responses_in_order() -> None:
+@pytest.mark.parametrize(
+    "numbering", [{"first_sequence": 1}, {"keys": [DOCUMENT.key] * 40, "sequences": range(1, 41), "acknowledgments": [0] * 40}]
+)
+async def test_an_anonymous_grpc_client_gets_all_responses_in_order(numbering) -> None:
     proof = bearer("anyone@public")
     numbers = [json.dumps({"number": each}).encode() for each in range(40)]
-    run = wire.SendRun(document=DOCUMENT, channel="echo", first_id=1 + ASKED, first_sequence=1, payloads=numbers)
+    run = wire.SendRun(document=DOCUMENT, channel="echo", first_id=1 + ASKED, payloads=numbers, **numbering)
     async with serving() as served:
         read = served.channel.unary_unary(f"{SERVICE}Read", wire.ReadRequest.SerializeToString, wire.ReadResponse.FromString)
         views = await asyncio.gather(*(read(wire.ReadRequest(document=DOCUMENT), metadata=proof) for _ in range(ASKED)))

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import pairwise
+from itertools import chain, count, groupby, repeat
+from operator import attrgetter
 from typing import Final, cast
 
 from cluster.foundation.payloads import Relayed
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.client_events import UPLOAD_CHANNEL, Frame, StreamLimits
 from cluster.foundation.session.operations import Consistency, Delta, Emitted, Failure, Kind, Operation, Reply
+from cluster.foundation.session.runs import RUN_MIN, Runs, is_consecutive, is_constant
 from cluster.v1 import documents_pb2 as wire
 
 _CONSISTENCY: Final[dict[int, wire.Consistency.ValueType]] = {
@@ -24,23 +26,39 @@ _READ: Final = Kind.READ.value
 _DELETE: Final = Kind.DELETE.value
 _WATCH: Final = Kind.WATCH.value
 _ANSWER: Final = Kind.ANSWER.value
-RUN_MIN: Final = 4
-"""The minimum average length of runs (batches of consecutive messages). Shorter runs save nothing."""
+_BUILT_IN: Final = "-"
+"""The prefix of built-in channels, whose messages a gateway converts one by one."""
+_RUN_KIND: Final = attrgetter("kind", "pin", "space", "channel")
+_id: Final = attrgetter("id")
+_key: Final = attrgetter("key")
+_payload: Final = attrgetter("payload")
+_sequence: Final = attrgetter("sequence")
+_acked_through: Final = attrgetter("acked_through")
 
 
-def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
-    """Encode a session frame. With `runs`, consecutive messages to one document are batched."""
+def encode_frame(frame: Frame, runs: Runs = Runs.NONE) -> wire.SessionRequest:
+    """Encode a session frame. `runs` is what the gateway supports."""
     request = wire.SessionRequest()
     if frame.session:
         request.open.session = frame.session
     for identifier, traceparent in frame.traces:
         request.traces.add(operation=identifier, parent=traceparent)
 
-    if runs and not frame.grants and _add_runs(request, frame.operations):
-        return request
+    operations = frame.operations
+    if runs and len(operations) >= RUN_MIN:
+        operations = _add_runs(request, operations, runs)
+    _add_operations(request, operations)
 
+    for watch, credit_bytes in frame.grants:
+        message = request.operations.add()
+        message.id = watch
+        message.grant.credit_bytes = credit_bytes
+    return request
+
+
+def _add_operations(request: wire.SessionRequest, operations: list[Operation]) -> None:
     add = request.operations.add
-    for operation in frame.operations:
+    for operation in operations:
         message = add()
         message.id = operation.id
         kind = operation.kind
@@ -103,46 +121,41 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
             assert kind == Kind.UNWATCH
             message.unwatch.SetInParent()
 
-    for watch, credit_bytes in frame.grants:
-        message = add()
-        message.id = watch
-        message.grant.credit_bytes = credit_bytes
-    return request
 
+def _add_runs(request: wire.SessionRequest, operations: list[Operation], runs: Runs) -> list[Operation]:
+    """Encode the last operations as runs, as far as they form any, and return the others.
 
-def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool:
-    """Encode the operations as runs if they are all unpinned messages and mostly consecutive.
-
-    Otherwise write nothing and return False.
+    A gateway executes the runs of a frame last, so an operation that is in no run keeps all earlier ones out of runs too.
     """
-    starts: list[int] = []
-    before: Operation | None = None
-    for offset, operation in enumerate(operations):
-        if operation.kind != _SEND or operation.pin:
-            return False
-        if before is None or not (
-            operation.key == before.key
-            and operation.space == before.space
-            and operation.channel == before.channel
-            and operation.id == before.id + 1
-            and operation.sequence == before.sequence + 1
-            and operation.acked_through == before.acked_through
-        ):
-            starts.append(offset)
-        before = operation
-    if len(starts) * RUN_MIN > len(operations):
+    groups = [list(group) for _, group in groupby(operations, _RUN_KIND)]
+    while groups and _add_run(request, groups[-1], runs):
+        groups.pop()
+    request.sends.reverse()
+    return list(chain.from_iterable(groups))
+
+
+def _add_run(request: wire.SessionRequest, alike: list[Operation], runs: Runs) -> bool:
+    """Append operations that have the same `_RUN_KIND` as one run. Returns False if no supported run expresses them."""
+    first = alike[0]
+    if len(alike) < RUN_MIN or first.kind != _SEND or first.pin or first.channel.startswith(_BUILT_IN):
+        return False
+    if not is_consecutive(list(map(_id, alike))):
         return False
 
-    for start, end in pairwise((*starts, len(operations))):
-        first = operations[start]
-        run = request.sends.add()
-        run.document.space = first.space
+    keys = list(map(_key, alike))
+    sequences = list(map(_sequence, alike))
+    acknowledgments = list(map(_acked_through, alike))
+    if is_constant(keys) and is_consecutive(sequences) and is_constant(acknowledgments):
+        run = request.sends.add(first_sequence=first.sequence, acked_through=first.acked_through)
         run.document.key = first.key
-        run.channel = first.channel
-        run.first_id = first.id
-        run.first_sequence = first.sequence
-        run.acked_through = first.acked_through
-        run.payloads.extend([operation.payload for operation in operations[start:end]])
+    elif runs is Runs.COLUMNS:
+        run = request.sends.add(keys=keys, sequences=sequences, acknowledgments=acknowledgments)
+    else:
+        return False
+    run.document.space = first.space
+    run.channel = first.channel
+    run.first_id = first.id
+    run.payloads.extend(map(_payload, alike))
     return True
 
 
@@ -159,13 +172,15 @@ def decode_events(response: wire.SessionResponse) -> list[Reply | Delta]:
         elif kind == "delta":
             events.append(_delta(event.delta))
         elif kind == "replies":
-            run = event.replies
-            id = run.first_id
-            epoch = run.first_position.epoch
-            index = run.first_position.index
-            payloads = cast("Iterable[Relayed]", run.payloads)
-            events += [Reply(id + offset, epoch, index + offset, payload) for offset, payload in enumerate(payloads)]
+            events += _replies(event.replies)
     return events
+
+
+def _replies(run: wire.ReplyRun) -> Iterable[Reply]:
+    payloads = cast("Iterable[Relayed]", run.payloads)
+    if run.ids:
+        return map(Reply, run.ids, run.epochs, run.indexes, payloads)
+    return map(Reply, count(run.first_id), repeat(run.first_position.epoch), count(run.first_position.index), payloads)
 
 
 def decode_limits(opened: wire.Opened) -> StreamLimits:

@@ -67,6 +67,7 @@ from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.failures import error_of, failure_of
 from cluster.foundation.session.identity import RANDOM_BYTES, new_identity
 from cluster.foundation.session.operations import Failure, Reply
+from cluster.foundation.session.runs import Runs
 from cluster.foundation.session.spreading import BALANCING
 from cluster.ids import DocumentId
 from cluster.v1 import documents_pb2 as wire
@@ -595,14 +596,7 @@ class Connection:
         call: SessionCall | None = None
         tasks: list[asyncio.Task[None]] = []
         try:
-            hello = wire.SessionRequest()
-            hello.open.session = self._session.session
-            hello.open.client_name = CLIENT_NAME
-            hello.open.takes_runs = True
-            hello.open.resumes = self._resumes
-            if self._near is not None:
-                hello.open.near.space, hello.open.near.key = self._near
-
+            hello = self._hello()
             self._dial = line.channel.progress
             async with timeout_without(self._dial, open_timeout_ms / 1000):
                 call = await self._call_over(line, metadata)
@@ -622,7 +616,8 @@ class Connection:
                 await call.write(hello)
 
             self._begin_stream(line, call, first.opened, hello.open.session)
-            tasks.append(asyncio.ensure_future(self._write(call)))
+            runs = Runs.announced(first.opened.takes_runs, first.opened.takes_columns)
+            tasks.append(asyncio.ensure_future(self._write(call, runs)))
             if isinstance(call, StreamCall):  # a shared stream monitors itself
                 tasks.append(asyncio.ensure_future(monitor(call, partial(call.write_nowait, SESSION_PROBE))))
             await self._second.let_go()
@@ -654,6 +649,18 @@ class Connection:
             finally:  # this task may be cancelled while it waits for the others
                 if call is not None:
                     self._end_stream(call)
+
+    def _hello(self) -> wire.SessionRequest:
+        """Build the frame that opens the session."""
+        hello = wire.SessionRequest()
+        hello.open.session = self._session.session
+        hello.open.client_name = CLIENT_NAME
+        hello.open.takes_runs = True
+        hello.open.takes_columns = True
+        hello.open.resumes = self._resumes
+        if self._near is not None:
+            hello.open.near.space, hello.open.near.key = self._near
+        return hello
 
     def _begin_stream(self, line: PooledConnection, call: SessionCall, opened: wire.Opened, session: bytes) -> None:
         """Start using a stream that the gateway has accepted for the session with this ID."""
@@ -736,7 +743,7 @@ class Connection:
                 self._redirects.go_on(goaway.gateways, address, "this gateway serves more clients than others")
         return Unavailable("the stream ended: OK")
 
-    async def _write(self, call: SessionCall) -> None:
+    async def _write(self, call: SessionCall, runs: Runs) -> None:
         while True:
             await self._wanted.wait()
             self._wanted.clear()
@@ -754,7 +761,7 @@ class Connection:
                     frames = self._frames
                     self._frames = []
                     for frame in frames:
-                        request = encode_frame(frame, runs=True)
+                        request = encode_frame(frame, runs)
                         if self._pacer is not None:
                             await self._pacer.admit(self._session, frame, request.ByteSize())
                         await call.write(request)

@@ -6,11 +6,13 @@ identity.py         timestamped session IDs, and idempotency keys that gateways 
 table.py            the server side: the session table that each document keeps for deduplication
 forgotten_keys.py   idempotency keys whose responses were evicted from that table
 claims.py           the message that carries a user's verified email and groups
+runs.py             the compact encoding of many messages or replies in one frame
 trace_context.py    trace propagation between processes
 
 client.py           the client side: `ClientSession`, which numbers, sends and retries operations
 client_events.py    its input events and output effects
 client_writes.py    the writes to one document: sequence numbers, and the effect of a reply on later writes
+client_frames.py    the packing of operations into frames
 client_watch.py     one watch: its position, its flow-control credit, and resumption
 client_liveness.py  failure detection for the gateway
 client_backoff.py   delays between retries

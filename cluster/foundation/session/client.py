@@ -35,7 +35,6 @@ from cluster.foundation.session.client_events import (
     Disconnected,
     Effects,
     Event,
-    Frame,
     Intent,
     PresenceChanged,
     Received,
@@ -48,6 +47,7 @@ from cluster.foundation.session.client_events import (
     WatchOpened,
     overload_patience_ms,
 )
+from cluster.foundation.session.client_frames import OutgoingFrames
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
 from cluster.foundation.session.client_watch import DeltaFit, WatchEndAction, WatchState
 from cluster.foundation.session.client_writes import (
@@ -74,10 +74,6 @@ FORGOTTEN_MAX = 3
 
 PATIENCE_MAX = 32
 """The maximum timeout multiplier. Each retry doubles an operation's timeouts, because a large one is slow on a slow network."""
-
-OPERATION_OVERHEAD_BYTES = 128
-"""An upper bound on an operation's wire size, excluding its payload, key and channel. Used to enforce the frame size limit."""
-GRANT_BYTES = 24
 
 _READ = Kind.READ.value
 
@@ -616,19 +612,19 @@ class ClientSession:
 
         sent = document.sent
         waiting = document.waiting
-        oldest = sent[0].sequence if sent else document.next_sequence
-        end = oldest + self._settings.window
-        while waiting and document.next_sequence < end:
-            if len(self._in_flight) >= room:
+        if waiting:
+            oldest = sent[0].sequence if sent else document.next_sequence
+            allowed = oldest + self._settings.window - document.next_sequence
+            free = room - len(self._in_flight)
+            for _ in range(min(len(waiting), allowed, free)):
+                pending = waiting.popleft()
+                pending.sequence = document.next_sequence
+                document.next_sequence += 1
+                sent.append(pending)
+                self._send_write(pending, oldest - 1)
+            if waiting and free < allowed:
                 self._ready[document] = None
-                return
-            pending = waiting.popleft()
-            pending.sequence = document.next_sequence
-            document.next_sequence += 1
-            sent.append(pending)
-            self._send_write(pending, sent[0].sequence - 1)
-
-        if not sent and not waiting:
+        elif not sent:
             document.overloaded = None
             self._busy.pop(document, None)
 
@@ -663,63 +659,9 @@ class ClientSession:
         self._send(pending, operation, document.session)
 
     def _send(self, pending: PendingOperation, operation: Operation, session: bytes) -> None:
-        self._last_wire_id += 1
-        operation.id = self._last_wire_id
-        pending.wire_id = self._last_wire_id
+        wire_id = self._last_wire_id + 1
+        self._last_wire_id = operation.id = pending.wire_id = wire_id
         pending.attempts += 1
         pending.sent_ms = self._now_ms
-        self._in_flight[pending.wire_id] = pending
+        self._in_flight[wire_id] = pending
         self._outgoing.add(operation, session, pending.intent.traceparent)
-
-
-class OutgoingFrames:
-    """A builder that packs operations into as few frames as the server's limits allow.
-
-    session: the session ID with which the connection was opened.
-    """
-
-    __slots__ = ("_frames", "_limits", "_session", "_size")
-
-    def __init__(self, limits: StreamLimits, session: bytes) -> None:
-        self._limits = limits
-        self._session = session
-        self._frames: list[Frame] = []
-        self._size = 0
-
-    def add(self, operation: Operation, session: bytes, traceparent: str = "") -> None:
-        """Add an operation. `session` is the session ID for a write, and empty for other operations."""
-        size = len(operation.payload) + len(operation.channel) + 4 * len(operation.key) + OPERATION_OVERHEAD_BYTES
-        frame = self._frame(session, size)
-        frame.operations.append(operation)
-        if traceparent:
-            frame.traces.append((operation.id, traceparent))
-
-    def grant(self, wire_id: int, credit_bytes: int) -> None:
-        """Add credit for a watch."""
-        self._frame(b"", GRANT_BYTES).grants.append((wire_id, credit_bytes))
-
-    def take(self) -> list[Frame]:
-        """Return and clear the frames built since the last call."""
-        frames = self._frames
-        self._frames = []
-        return frames
-
-    def _frame(self, session: bytes, size: int) -> Frame:
-        """Return the last frame if `size` more bytes for this session fit into it, or else start a new frame."""
-        name = b""
-        if session and session != self._session:
-            name = session
-            self._session = session
-        elif self._frames:
-            last = self._frames[-1]
-            if (
-                len(last.operations) + len(last.grants) < self._limits.operations_max
-                and self._size + size <= self._limits.frame_bytes_max
-            ):
-                self._size += size
-                return last
-
-        frame = Frame(name, [], [])
-        self._frames.append(frame)
-        self._size = size
-        return frame

@@ -209,7 +209,8 @@ class DocumentWrites:
         return ReplyDecision.FINAL
 
     def _mark_consumed(self, sequence: int) -> None:
-        self.consumed_through = max(self.consumed_through, sequence)
+        if sequence > self.consumed_through:
+            self.consumed_through = sequence
 
     def _resend_from(self, expected: int | None, pending: PendingOperation) -> ReplyDecision:
         if expected is None:
@@ -324,8 +325,9 @@ def rewound_to(failure: Failure | None) -> tuple[int, int] | None:
 def write_operation(pending: PendingOperation, acked_through: int) -> Operation:
     """Build a write operation with its sequence number."""
     intent = pending.intent
-    names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
-    operation = Operation(*names, b"", pending.sequence, acked_through)
+    operation = Operation(
+        0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload, b"", pending.sequence, acked_through
+    )
     if intent.epoch:
         operation.pin = intent.epoch
         operation.pin_is_exact = 1

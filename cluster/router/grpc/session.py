@@ -185,7 +185,7 @@ class GrpcSession(GrpcStream):
                 if size > LARGE_BYTES and len(events) == 1 and events[0].failure is None:
                     rest = encode_large(events[0])
                 else:
-                    encode_events(frame, events, runs=session.takes_runs)
+                    encode_events(frame, events, session.runs)
                 if self._leader_gateway is not None:
                     frame.leader_gateway = self._leader_gateway()
                 del events  # otherwise their payloads are held three times while the client is not reading

@@ -172,7 +172,7 @@ class SharedUser:
             if events:
                 part = frame.users.add()
                 part.user = self.number
-                encode_events(part.response, events, runs=session.takes_runs)
+                encode_events(part.response, events, session.runs)
                 taken += size
                 self._sent_bytes += size
             if session.waiting:

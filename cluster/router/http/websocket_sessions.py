@@ -514,7 +514,7 @@ class WebSocketConnection:
         return replace(dependencies, gateways=()) if self.stays else dependencies
 
     def _greet(self, opened: wire.SessionResponse) -> None:
-        opened.opened.takes_runs = opened.opened.takes_users = False
+        opened.opened.takes_runs = opened.opened.takes_columns = opened.opened.takes_users = False
         opened.opened.takes_work = True
         self._write(Opcode.TEXT, frames.encode_message(opened))
 

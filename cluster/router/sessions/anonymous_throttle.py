@@ -130,4 +130,8 @@ def _one_by_one(frame: wire.SessionRequest) -> Iterator[_ThrottledOperation]:
             )
             single.first_id = run.first_id + offset
             single.first_sequence = run.first_sequence + offset
+            if run.keys:
+                single.keys.extend(run.keys[offset : offset + 1] or [""])  # a missing key must not select the other form
+                single.sequences.extend(run.sequences[offset : offset + 1])
+                single.acknowledgments.extend(run.acknowledgments[offset : offset + 1])
             yield _ThrottledOperation(wire.SessionRequest(sends=[single]), single.first_id, WRITE_BYTES)

@@ -1,4 +1,4 @@
-"""Tests for runs, a compact encoding of many messages to one document and their replies, used only if both peers support it."""
+"""Tests for runs, a compact encoding of many messages and their replies, used only if both peers support it."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.client.connection.codec import decode_events, encode_frame
+from cluster.documents.runtime import ADOPT_CHANNEL
 from cluster.foundation.session.client_events import Frame, Intent, Settings, StreamLimits, Submitted
 from cluster.foundation.session.operations import Delta, Failure, Kind, Operation, Reply
+from cluster.foundation.session.runs import Runs
 from cluster.router.grpc.events import encode_events
 from cluster.router.sessions.codec import send_run, session_operation
 from cluster.v1 import documents_pb2 as wire
 from tests.foundation.session.client_bench import Bench
+from tests.seeds import chance
 
 SESSION = b"0123456789abcdef"
 FAILURE = Failure("NOT_LEADER", "no", True, "no", 0, {})
@@ -36,23 +39,42 @@ def received(request: wire.SessionRequest) -> list[Operation]:
 
 
 @pytest.mark.parametrize(
-    ("documents", "runs"),
-    [("a" * 100, 1), ("a" * 50 + "b" * 50, 2), ("ab" * 50, 0), ("aaa", 0), ("a", 0), ("", 0)],
-    ids=["one document", "two", "in turns", "few", "one message", "nothing"],
+    ("documents", "consecutive", "columns"),
+    [("a" * 100, 1, 1), ("ab" * 50, 0, 1), ("aaa", 0, 0), ("a", 0, 0), ("", 0, 0)],
+    ids=["one document", "in turns", "few", "one message", "nothing"],
 )
-def test_a_frame_means_the_same_with_and_without_runs(documents: str, runs: int) -> None:
+def test_messages_form_the_runs_that_the_gateway_supports(documents, consecutive, columns):
     frame = Frame(b"", sends(*documents), [])
-    short, long = encode_frame(frame, runs=True), encode_frame(frame)
-    assert (len(short.sends), len(long.sends)) == (runs, 0)
-    assert received(short) == received(long)
+    assert [len(encode_frame(frame, runs).sends) for runs in Runs] == [0, consecutive, columns]
 
 
-def test_other_operations_keep_a_frame_as_it_was() -> None:
-    """They would change places with the messages around them."""
-    operations = sends(*"a" * 10)
-    operations[5].kind = Kind.DELETE.value
-    assert not encode_frame(Frame(b"", operations, []), runs=True).sends
-    assert not encode_frame(Frame(b"", sends(*"a" * 10), [(1, 100)]), runs=True).sends
+def test_a_frame_means_the_same_with_and_without_runs():
+    random = chance()
+    changes = {"kind": Kind.DELETE.value, "space": "t", "channel": "d", "pin": 3, "id": 900, "acked_through": 1}
+    in_runs = 0
+    for _ in range(300):
+        operations = sends(*random.choices(random.choice(["a", "abé"]), k=random.randrange(30)))
+        for operation in operations:
+            operation.sequence += 1
+        for name in random.sample(sorted(changes), random.randrange(3)):
+            start = random.randrange(30)
+            for operation in operations[start : start + random.choice([1, 6])]:
+                setattr(operation, name, changes[name])
+
+        frame = Frame(b"", operations, [])
+        for runs in Runs:
+            request = encode_frame(frame, runs)
+            assert received(request) == received(encode_frame(frame))
+            in_runs += len(request.sends) > 1
+    assert in_runs
+
+
+def test_adoptions_form_no_run():
+    """A gateway verifies the token in each."""
+    operations = sends(*"abcdef")
+    for operation in operations:
+        operation.channel = ADOPT_CHANNEL
+    assert not encode_frame(Frame(b"", operations, []), Runs.COLUMNS).sends
 
 
 def test_no_frame_exceeds_the_gateways_limit() -> None:
@@ -61,7 +83,7 @@ def test_no_frame_exceeds_the_gateways_limit() -> None:
     bench.connect()
     intents = [Intent(ticket, Kind.SEND.value, "s" * 63, f"{ticket % 9}", "say", b"1") for ticket in range(1, 500)]
     frames = bench.step(Submitted(intents)).frames
-    assert max(encode_frame(frame).ByteSize() for frame in frames) <= 5_000
+    assert max(encode_frame(frame, runs).ByteSize() for frame in frames for runs in Runs) <= 5_000
 
 
 EVENTS = st.lists(
@@ -78,8 +100,8 @@ def test_replies_arrive_in_order_whatever_is_between_them(steps: list[tuple[int,
         number += step
         events.append(Reply(number, 0, 0, b"", FAILURE) if failed else Reply(number, 1, number + 5, b"%d" % number))
     events.insert(min(delta_at, len(events)), Delta(3, 1, 1, 1, 2, False, b"[]"))
-    for runs in (False, True):
+    for runs in Runs:
         response = wire.SessionResponse()
-        encode_events(response, events, runs=runs)
+        encode_events(response, events, runs)
         assert decode_events(wire.SessionResponse.FromString(response.SerializeToString())) == events
         assert runs or not any(event.HasField("replies") for event in response.events)

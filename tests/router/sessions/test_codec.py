@@ -47,6 +47,10 @@ def run(document=DOCUMENT, channel="say", first_sequence=1, **fields):
     return codec.send_run(message, ANN, b"session")
 
 
+def columns(keys=("a", "b"), sequences=(1, 1), acknowledgments=(0, 0)):
+    return run({"space": "text"}, keys=keys, sequences=sequences, acknowledgments=acknowledgments)
+
+
 def expect(kind, identifier=7, key="a", **fields):
     return Operation(identifier, kind, "text", key, ANN, **fields)
 
@@ -137,6 +141,12 @@ def list_page(**fields):
         (lambda n: convert_json(epoch=n), 0, -1, "INVALID_REQUEST"),
         (lambda n: convert_json(acked_through=n), 0, -1, "INVALID_REQUEST"),
         (lambda n: run(first_sequence=n), NUMBER_MAX - 2, NUMBER_MAX, "INVALID_REQUEST"),
+        (lambda n: columns(sequences=[1, n]), NUMBER_MAX, NUMBER_MAX + 1, "INVALID_REQUEST"),
+        (lambda n: columns(sequences=[9, 3], acknowledgments=[0, n]), 2, 3, "INVALID_REQUEST"),
+        (lambda n: columns(sequences=[1] * n), 2, 1, "INVALID_REQUEST"),
+        (lambda n: columns(keys=["a"] * n), 2, 3, "INVALID_REQUEST"),
+        (lambda n: columns(keys=["a", "b" * n]), 512, 513, "INVALID_NAME"),
+        (lambda key: columns(keys=["a", key]), "é", "a\n", "INVALID_NAME"),
         (lambda n: run(first_sequence=3, acked_through=n), 2, 3, "INVALID_REQUEST"),
         (lambda n: write(payload=b"1" * n), 100, 101, "TOO_LARGE"),
         (lambda n: write(key=b"k" * n), 64, 65, "TOO_LARGE"),

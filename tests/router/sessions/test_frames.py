@@ -7,7 +7,8 @@ import json
 import pytest
 
 from cluster.foundation.session.operations import Delta, Emitted, Failure, Reply
-from cluster.router.grpc.events import RUN_MIN, encode_events, encode_large
+from cluster.foundation.session.runs import RUN_MIN, Runs
+from cluster.router.grpc.events import encode_events, encode_large
 from cluster.router.sessions import frames
 from cluster.v1 import documents_pb2 as wire
 from tests.router.scripted import attempt
@@ -16,9 +17,9 @@ from tests.seeds import chance
 FAILURE = Failure("OVERLOADED", "wait", True, "no", 5, {"limit": "x"})
 
 
-def encode(events, runs=False):
+def encode(events, runs=Runs.NONE):
     response = wire.SessionResponse()
-    encode_events(response, events, runs=runs)
+    encode_events(response, events, runs)
     return response
 
 
@@ -49,7 +50,8 @@ def test_a_large_event_is_encoded_around_its_own_body(size):
         assert wire.SessionResponse.FromString(head + tail) == encode([event])
 
 
-def test_runs_expand_to_the_replies_that_they_replace():
+@pytest.mark.parametrize("runs", [Runs.CONSECUTIVE, Runs.COLUMNS])
+def test_runs_expand_to_the_replies_that_they_replace(runs):
     random = chance()
     for _ in range(25):
         events, numbers = [], [1, 1, 1]
@@ -59,17 +61,22 @@ def test_runs_expand_to_the_replies_that_they_replace():
             events += random.choices(choices, (20, 1, 1))
 
         expanded = wire.SessionResponse()
-        for event in encode(events, runs=True).events:
+        for event in encode(events, runs).events:
             run = event.replies
             if not run.payloads:
                 expanded.events.append(event)
-            for offset, payload in enumerate(run.payloads):
-                position = {"epoch": run.first_position.epoch, "index": run.first_position.index + offset}
-                expanded.events.add(reply={"id": run.first_id + offset, "position": position, "payload": payload})
+            assert runs is Runs.COLUMNS or not run.ids
+            for at, payload in enumerate(run.payloads):
+                identifier, epoch, index = run.first_id + at, run.first_position.epoch, run.first_position.index + at
+                if run.ids:
+                    identifier, epoch, index = run.ids[at], run.epochs[at], run.indexes[at]
+                expanded.events.add(reply={"id": identifier, "position": {"epoch": epoch, "index": index}, "payload": payload})
         assert expanded == encode(events)
 
 
-@pytest.mark.parametrize(("count", "runs", "events"), [(RUN_MIN - 1, True, 3), (RUN_MIN, True, 1), (RUN_MIN, False, 4)])
+@pytest.mark.parametrize(
+    ("count", "runs", "events"), [(RUN_MIN - 1, Runs.COLUMNS, 3), (RUN_MIN, Runs.CONSECUTIVE, 1), (RUN_MIN, Runs.NONE, 4)]
+)
 def test_a_run_is_used_only_if_it_is_supported_and_saves_space(count, runs, events):
     assert len(encode([Reply(n, 1, n) for n in range(count)], runs).events) == events
 
