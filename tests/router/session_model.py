@@ -68,7 +68,7 @@ class Server:
         if code == OK:
             document.ran.append(operation.payload)
         answer = Answer(operation.sequence, digest, code, operation.payload, 1, document.index)
-        document.table.record(operation.session, operation.acked_through, answer, WINDOW, SESSIONS_MAX, SESSIONS_MAX)
+        document.table.record(operation.session, operation.acked_through, [answer], WINDOW, SESSIONS_MAX, SESSIONS_MAX)
         return self.stored(operation, answer)
 
     def decision(self, operation: Operation, decision: SessionDecision, stored: Answer | None, expected: int) -> Reply:
@@ -93,7 +93,7 @@ class Server:
         """Other clients push every session of this document out of its table."""
         table = self.documents[key].table
         for _ in range(SESSIONS_MAX):
-            table.record(make_session(), 0, Answer(1, b"", OK, b"", 1, 1), WINDOW, SESSIONS_MAX, SESSIONS_MAX)
+            table.record(make_session(), 0, [Answer(1, b"", OK, b"", 1, 1)], WINDOW, SESSIONS_MAX, SESSIONS_MAX)
 
 
 class ClientAgainstServer(RuleBasedStateMachine):

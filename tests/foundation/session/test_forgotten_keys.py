@@ -36,7 +36,7 @@ def run(table: SessionTable, key: bytes, now_ms: int) -> SessionDecision:
     table.now_ms = now_ms
     decision, _, _ = table.judge(key, 0, b"")
     if decision is SessionDecision.RUN:
-        table.record(key, 0, Answer(0, b"", 0, b"", 1, 1), 8, SESSIONS, SESSIONS)
+        table.record(key, 0, [Answer(0, b"", 0, b"", 1, 1)], 8, SESSIONS, SESSIONS)
     return decision
 
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import random
+from itertools import accumulate
+
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.foundation.session import table as tables
+from cluster.foundation.session.forgotten_keys import GATEWAY_KEPT_MS
+from cluster.foundation.session.identity import GATEWAY_SESSION_BYTES, NUMBERS_PER_MS
 from cluster.foundation.session.table import Answer, SessionDecision, SessionTable, StoredTable, payload_digest
 
 WINDOW, SESSIONS, KEYS = 8, 4, 3
@@ -22,7 +27,7 @@ def run(table: SessionTable, who: bytes, sequence: int, acked: int = 0, payload:
     digest = payload_digest(2, "add", payload)
     decision, _, _ = table.judge(who, sequence, digest)
     if decision is SessionDecision.RUN:
-        table.record(who, acked, Answer(sequence, digest, 0, b"%d" % sequence, 1, sequence), WINDOW, SESSIONS, KEYS)
+        table.record(who, acked, [Answer(sequence, digest, 0, b"%d" % sequence, 1, sequence)], WINDOW, SESSIONS, KEYS)
     return decision
 
 
@@ -114,9 +119,9 @@ def test_many_short_answers_have_that_limit_too(monkeypatch: pytest.MonkeyPatch)
     for number in range(SESSIONS):
         for sequence in range(1, WINDOW + 1):
             run(table, session(number), sequence)
-    assert table.answers == SESSIONS * WINDOW
+    assert table.answers_bytes == SESSIONS * WINDOW * (tables.ANSWER_BYTES + 1)
     table.limit_answers()
-    assert table.answers == sum(len(each.answers) for each in table.to_stored().sessions) == 14, "there is room for more"
+    assert sum(len(each.answers) for each in table.to_stored().sessions) == 14, "there is room for more"
     assert run(table, session(0), WINDOW) is SessionDecision.UNKNOWN
     assert run(table, session(SESSIONS - 1), WINDOW) is SessionDecision.REPEAT
     assert run(table, session(0), WINDOW + 1) is SessionDecision.RUN
@@ -170,7 +175,7 @@ def test_a_table_decides_the_same_however_often_its_record_is_written(steps: lis
         if written:
             often.encodable()
         assert run(often, who, sequence) is run(never, who, sequence)
-        assert (len(often), often.answers, often.answers_bytes) == (len(never), never.answers, never.answers_bytes)
+        assert (len(often), often.answers_bytes) == (len(never), never.answers_bytes)
     assert often.to_stored() == never.to_stored()
     assert msgspec.msgpack.encode(often.encodable()) == msgspec.msgpack.encode(never.encodable())
 
@@ -197,3 +202,97 @@ def test_a_number_whose_answer_is_gone_is_unknown_even_if_it_is_zero() -> None:
     table = SessionTable()
     run(table, session(1), 1)
     assert run(table, session(1), 0) is SessionDecision.UNKNOWN
+
+
+def gateway(number: int) -> bytes:
+    return number.to_bytes(GATEWAY_SESSION_BYTES, "big")
+
+
+def reloaded(table: SessionTable) -> SessionTable:
+    return SessionTable(msgspec.msgpack.decode(msgspec.msgpack.encode(table.encodable()), type=StoredTable))
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_the_numbers_of_gateways_run_once_in_any_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unless the table is too small, only an acknowledgment keeps a number from running, however many have overtaken it."""
+    source = random.Random(seed)
+    is_roomy = seed % 2
+    if not is_roomy:
+        monkeypatch.setattr(tables, "SPENT_MAX", 3)
+    table = SessionTable()
+    ran = set()
+    acked = dict.fromkeys(map(gateway, range(KEYS if is_roomy else KEYS + 2)), 0)
+    for step in range(400):
+        who = source.choice(list(acked))
+        number = source.randint(1 + step // 8, 60 + step // 8)
+        acknowledged = source.choice((0, 0, 0, min(step // 6, number - 1)))
+        decision = run(table, who, number, acknowledged)
+        if decision is SessionDecision.RUN:
+            assert (who, number) not in ran
+            ran.add((who, number))
+            acked[who] = max(acked[who], acknowledged)
+        elif decision is SessionDecision.UNKNOWN:
+            assert number <= acked[who] or not is_roomy
+        else:
+            assert decision in (SessionDecision.REPEAT, SessionDecision.FORGOTTEN)
+            assert (who, number) in ran
+        if source.random() < 0.02:
+            table.forget_answers()
+        if source.random() < 0.1:
+            assert reloaded(table).answers_bytes == table.answers_bytes
+            table = reloaded(table)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_the_table_is_the_same_however_a_series_is_divided(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tables, "SPENT_MAX", 5)
+    source = random.Random(seed)
+    singly, together = SessionTable(), SessionTable()
+    last = dict.fromkeys([*map(session, range(3)), *map(gateway, range(KEYS + 1)), b""], 0)
+    for _ in range(60):
+        who = source.choice(list(last))
+        numbers = list(accumulate(source.choices((1, 2, 0, -3), (20, 2, 1, 1), k=source.randint(1, 20)), initial=last[who]))
+        acked = source.choice((0, last[who], last[who] - 3, last[who] + 3))
+        for number in numbers:
+            if run(singly, who, number, acked) is SessionDecision.RUN:
+                last[who] = max(last[who], number)
+
+        digest = payload_digest(2, "add", b"{}")
+        while numbers:
+            count = 1
+            if together.judge(who, numbers[0], digest)[0] is SessionDecision.RUN:
+                count = together.series_length(who, numbers[: source.randint(1, 20)])
+                answers = [Answer(number, digest, 0, b"%d" % number, 1, number) for number in numbers[:count]]
+                together.record(who, acked, answers, WINDOW, SESSIONS, KEYS)
+            del numbers[:count]
+        assert together.answers_bytes == singly.answers_bytes
+        assert msgspec.msgpack.encode(together.encodable()) == msgspec.msgpack.encode(singly.encodable())
+
+
+def test_a_series_runs_as_far_as_its_session_allows() -> None:
+    table = SessionTable()
+    assert table.series_length(session(1), [1, 2, 3, 5, 6]) == 3
+    assert table.series_length(gateway(1), [4, 9, 10, 7]) == 3
+
+
+def test_gateways_and_clients_do_not_lock_each_other_out() -> None:
+    table, future_ms = SessionTable(), 1 << 42
+    for number in range(10):
+        run(table, gateway(number), future_ms * NUMBERS_PER_MS + number)
+    assert run(table, session(1), 1) is SessionDecision.RUN
+
+    table = SessionTable()
+    for number in range(10):
+        run(table, session(number, future_ms + number), 1)
+    assert run(table, gateway(1), 1) is SessionDecision.RUN
+
+
+@pytest.mark.parametrize(("log_is_later", "gateway_is_later"), [(True, True), (True, False), (False, True)])
+def test_a_silent_gateway_is_evicted_once_two_clocks_agree(*, log_is_later: bool, gateway_is_later: bool) -> None:
+    table = SessionTable()
+    run(table, gateway(1), 1_000 * NUMBERS_PER_MS)
+    table.now_ms = 1_000 + GATEWAY_KEPT_MS - 1 + log_is_later
+    run(table, gateway(2), (1_000 + GATEWAY_KEPT_MS - 1 + gateway_is_later) * NUMBERS_PER_MS)
+    expected = SessionDecision.UNKNOWN if log_is_later and gateway_is_later else SessionDecision.REPEAT
+    assert run(table, gateway(1), 1_000 * NUMBERS_PER_MS) is expected
+    assert run(table, gateway(1), 1_001 * NUMBERS_PER_MS) is SessionDecision.RUN

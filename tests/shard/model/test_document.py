@@ -91,7 +91,7 @@ def test_remembered_answers_are_limited_and_entries_of_the_first_release_keep_th
 def test_remembered_answers_count_as_memory_and_as_bytes_of_the_checkpoint() -> None:
     live, answer = LiveDocument(DocumentId("tally", "a")), Answer(1, b"", 0, bytes(100_000), 1, 1)
     before = live.size_bytes(), live.record_bytes()
-    live.sessions.record(session_id(1), 0, answer, 8, 8, 8)
+    live.sessions.record(session_id(1), 0, [answer], 8, 8, 8)
     assert min(live.size_bytes() - before[0], live.record_bytes() - before[1]) >= 100_000
 
 

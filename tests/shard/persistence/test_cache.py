@@ -218,7 +218,7 @@ def test_a_small_document_takes_about_as_much_memory_as_it_is_counted_for() -> N
     program = BundleLoader(Settings()).load(from_path(example("counter")).encode())
     made = LiveDocument(DocumentId("counter", "a"))
     made.epoch, made.program, made.instance = 1, program, program.new(made.id)
-    made.sessions.record(bytes(16), 0, Answer(1, bytes(8), 0, b"1", 1, 1), 16, 16, 16)
+    made.sessions.record(bytes(16), 0, [Answer(1, bytes(8), 0, b"1", 1, 1)], 16, 16, 16)
     record = made.record()
     gc.collect()
     tracemalloc.start()
