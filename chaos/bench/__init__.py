@@ -46,9 +46,9 @@ runaway_document.py  the document type of `unmetered_runaways`
 typescript.py  builds the TypeScript documents of `wasm` and `neighbours`
 relay.py      the document type of `links`
 grpc_shop.py  the baseline of `services`, without Moot
-load.py       the load generator of `send` and `grow`, a separate process
-etcd.py       a local etcd cluster, and a standalone benchmark of it
-calls.py      unary gRPC calls, and a minimal `grpc.aio` server: `python -m chaos.bench.calls`
+load.py       the load generator of `send`, `flood` and `grow`, a separate process
+etcd.py       a local etcd cluster
+calls.py      a cheap generator of unary gRPC calls
 h2load.py     a wrapper for h2load, a load generator written in C
 codec.py      compares msgspec with protobuf: `python -m chaos.bench.codec`
 frames.py     the savings and cost of compressing frames between nodes: `python -m chaos.bench.frames`

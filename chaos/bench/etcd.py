@@ -1,35 +1,23 @@
-"""Benchmarks etcd as a baseline for Moot: three local members with fsync, accessed through the native gRPC API.
+"""A local etcd cluster, the baseline of several benchmarks, and the messages of its gRPC API.
 
-    python -m chaos.bench.etcd --in-flight 1 256 1000 --seconds 5
-
-Each run repeatedly puts one key at the leader. etcd counts the puts of a key in its `version`, and a run is valid only if that
-count increased by exactly the number of requests.
-
-Requires Debian's etcd-server and nghttp2-client. The members use the default settings, except for addresses and directories.
+Requires Debian's etcd-server. The members use the default settings, except for addresses and directories.
 etcd 3.4 cannot disable fsync.
 """
 
 from __future__ import annotations
 
-import argparse
-import json
 import os
-import platform
 import re
 import subprocess
-import sys
-import tempfile
 import time
-from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
-import psutil
 
 from chaos.bench import h2load
-from chaos.bench.h2load import Concurrency, Load
-from chaos.bench.measuring import RunFailed, cpu_s
+from chaos.bench.measuring import RunFailed
 from cluster.router.grpc.events import varint
 from cluster.tools.local.ports import choose_ports
 
@@ -37,23 +25,27 @@ PUT = "etcdserverpb.KV/Put"
 RANGE = "etcdserverpb.KV/Range"
 STATUS = "etcdserverpb.Maintenance/Status"
 MOVE_LEADER = "etcdserverpb.Maintenance/MoveLeader"
-VALUE_BYTES = 100
 HEALTHY_WITHIN_S = 30
 CALL_TIMEOUT_S = 5
 
 
 class EtcdFailed(RunFailed):
-    """An error for an etcd cluster that did not become healthy, or that did not apply exactly the requests sent."""
+    """An error for an etcd cluster that did not become healthy."""
+
+
+def encode_field(field: int, value: bytes) -> bytes:
+    """A length-delimited protobuf field."""
+    return varint(field << 3 | 2) + varint(len(value)) + value
 
 
 def encode_put(key: bytes, value: bytes) -> bytes:
     """etcdserverpb.PutRequest: key = 1, value = 2."""
-    return b"\x0a" + varint(len(key)) + key + b"\x12" + varint(len(value)) + value
+    return encode_field(1, key) + encode_field(2, value)
 
 
 def encode_range(key: bytes) -> bytes:
     """etcdserverpb.RangeRequest of one key, linearizable: key = 1."""
-    return b"\x0a" + varint(len(key)) + key
+    return encode_field(1, key)
 
 
 def encode_id(member_id: int) -> bytes:
@@ -111,6 +103,17 @@ def message(fields: dict[int, list[int | bytes]], field: int) -> dict[int, list[
     return decode(value)
 
 
+def _call(address: str, method: str, request: bytes) -> dict[int, list[int | bytes]]:
+    with grpc.insecure_channel(address) as channel:
+        unary = channel.unary_unary(f"/{method}", request_serializer=bytes, response_deserializer=bytes)
+        return decode(unary(request, timeout=CALL_TIMEOUT_S, wait_for_ready=True))
+
+
+def revision_at(address: str) -> int:
+    """The store's revision, which rises with every put of any key. RangeResponse: header = 1 (revision = 3)."""
+    return number(message(_call(address, RANGE, encode_range(b"health")), 1), 3)
+
+
 @dataclass(frozen=True, slots=True)
 class Member:
     """One member process of the local etcd cluster."""
@@ -119,11 +122,14 @@ class Member:
     client_port: int
     process: subprocess.Popen[bytes]
 
+    @property
+    def address(self) -> str:
+        """The address for clients."""
+        return f"127.0.0.1:{self.client_port}"
+
     def call(self, method: str, request: bytes) -> dict[int, list[int | bytes]]:
         """One unary call with raw bytes. Raises grpc.RpcError."""
-        with grpc.insecure_channel(f"127.0.0.1:{self.client_port}") as channel:
-            unary = channel.unary_unary(f"/{method}", request_serializer=bytes, response_deserializer=bytes)
-            return decode(unary(request, timeout=CALL_TIMEOUT_S, wait_for_ready=True))
+        return _call(self.address, method, request)
 
     def is_leader(self) -> bool:
         """StatusResponse: header = 1 (member_id = 2), leader = 4."""
@@ -144,27 +150,8 @@ class Member:
         return number(message(self.call(RANGE, encode_range(key)), 2), 4)
 
     def revision(self) -> int:
-        """The store's revision, which rises with every put of any key. RangeResponse: header = 1 (revision = 3)."""
-        return number(message(self.call(RANGE, encode_range(b"health")), 1), 3)
-
-
-@dataclass(frozen=True, slots=True)
-class EtcdResult:
-    """The result of one valid etcd benchmark run.
-
-    verified: the number of puts that etcd counted.
-    server_cpu_s: the CPU time of all three members during the run.
-    """
-
-    method: str
-    value_bytes: int
-    load: Load
-    verified: int
-    server_cpu_s: float
-
-    def to_dict(self) -> dict[str, object]:
-        """The result as plain values, for JSON."""
-        return {**asdict(self), "in_flight": self.load.shape.in_flight}
+        """The store's revision, by a linearizable read."""
+        return revision_at(self.address)
 
 
 def command_of(
@@ -193,15 +180,14 @@ def command_of(
 class EtcdCluster:
     """A local etcd cluster of `size` members. Entering starts it and waits until it is healthy; leaving kills it."""
 
-    def __init__(self, folder: Path, *, loaded: bool = True, size: int = 3, advertised_peer_ports: Sequence[int] = ()) -> None:
-        """Prepare a cluster in the existing directory `folder`. Set `loaded` if `put` will be used, which requires h2load.
+    def __init__(self, folder: Path, *, size: int = 3, advertised_peer_ports: Sequence[int] = ()) -> None:
+        """Prepare a cluster in the existing directory `folder`.
+
         With `advertised_peer_ports`, the members reach each other at those ports, which the caller must relay.
 
-        Raises ToolMissing if a program is not installed.
+        Raises ToolMissing if etcd is not installed.
         """
         self._program = h2load.require("etcd", "etcd-server")
-        if loaded:
-            h2load.require("h2load", "nghttp2-client")
         self._folder = folder
         self._size = size
         self.members: list[Member] = []
@@ -215,6 +201,11 @@ class EtcdCluster:
 
     def __exit__(self, *error: object) -> None:
         self.stop()
+
+    @property
+    def pids(self) -> dict[str, int]:
+        """The process ID of each member."""
+        return {member.name: member.process.pid for member in self.members}
 
     def version(self) -> str:
         """The version of etcd."""
@@ -274,72 +265,3 @@ class EtcdCluster:
         for member in self.members:
             member.process.wait()
         self.members.clear()
-
-    def put(self, in_flight: int, seconds: float, value_bytes: int = VALUE_BYTES) -> EtcdResult:
-        """Put one key at the leader for about `seconds` with `in_flight` requests open, and verify the count.
-
-        Raises EtcdFailed if a request was not applied exactly once.
-        """
-        shape = Concurrency.of(in_flight)
-        leader = self.leader()
-        key = f"bench-{in_flight}".encode()
-        request = encode_put(key, b"v" * value_bytes)
-        requests = h2load.requests_for(seconds, leader.client_port, PUT, request, shape)
-        versions, before_s = leader.versions(key), self._cpu_s()
-        load = h2load.run(leader.client_port, PUT, request, shape, requests)
-        server_cpu_s = self._cpu_s() - before_s
-        verified = leader.versions(key) - versions
-        if verified != requests or load.succeeded != requests:
-            raise EtcdFailed(f"sent {requests} puts, h2load saw {load.succeeded} succeed, etcd applied {verified}")
-        return EtcdResult(PUT, value_bytes, load, verified, server_cpu_s)
-
-    def _cpu_s(self) -> float:
-        return cpu_s(*(psutil.Process(member.process.pid) for member in self.members))
-
-
-def measure(in_flight: Iterable[int], seconds: float, folder: Path) -> tuple[str, list[EtcdResult]]:
-    """Run each load once on a new cluster below `folder`. Returns etcd's version and the results."""
-    with EtcdCluster(folder) as cluster:
-        return cluster.version(), [cluster.put(count, seconds) for count in in_flight]
-
-
-def _row(result: EtcdResult) -> str:
-    load = result.load
-    per_put_us = 1e6 / result.verified
-    return (
-        f"{load.shape.in_flight:>9} {load.per_s:>9.0f} {load.mean_ms:>9.2f} {load.p50_ms:>9.2f} {load.p99_ms:>9.2f}"
-        f" {result.server_cpu_s * per_put_us:>12.1f} {load.generator_cpu_s * per_put_us:>12.1f}"
-        f"   {load.shape.clients} x {load.shape.streams}"
-    )
-
-
-def main(arguments: list[str] | None = None) -> int:
-    """Measure, and print a table or JSON. Returns the exit code: 0 success, 1 etcd failed, 2 a program is not installed."""
-    parser = argparse.ArgumentParser(prog="python -m chaos.bench.etcd", description="Load a local three-member etcd.")
-    parser.add_argument("--in-flight", type=int, nargs="+", default=[1, 256, 1000])
-    parser.add_argument("--seconds", type=float, default=5.0, help="about how long each load runs")
-    parser.add_argument(
-        "--folder", type=Path, help="where data goes (default: a temporary directory); its disk is what is measured"
-    )
-    parser.add_argument("--json", action="store_true")
-    options = parser.parse_args(arguments)
-    try:
-        with tempfile.TemporaryDirectory(prefix="etcd-bench-", dir=options.folder) as folder:
-            version, results = measure(options.in_flight, options.seconds, Path(folder))
-    except (h2load.ToolMissing, EtcdFailed) as error:
-        print(f"etcd bench: {error}", file=sys.stderr)
-        return 2 if isinstance(error, h2load.ToolMissing) else 1
-    if options.json:
-        print(json.dumps({"system": "etcd", "version": version, "runs": [result.to_dict() for result in results]}, indent=2))
-        return 0
-    print(
-        f"etcd {version}, 3 members, {VALUE_BYTES} B puts at the leader, fsync on, {os.cpu_count()} cores, {platform.machine()}"
-    )
-    print("in flight   acked/s   mean ms    p50 ms    p99 ms  servers us/op    load us/op   connections x streams")
-    for result in results:
-        print(_row(result))
-    return 0
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

@@ -22,25 +22,22 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import grpc
 from grpc import aio
 
-from chaos.bench.etcd import MOVE_LEADER, PUT, EtcdCluster, encode_id, encode_put
-from chaos.bench.load import PRINCIPAL, SPACE, payload
+from chaos.bench.etcd import MOVE_LEADER, EtcdCluster, encode_id
+from chaos.bench.load import METADATA, SPACE, UNARY
 from chaos.bench.measuring import ProgressCallback, RunFailed, machine, pauses
 from chaos.live.processes import LiveCluster, NotReached, until
 from chaos.live.tasks import meanwhile
 from cluster.tools.local.examples import example
-from cluster.v1 import documents_pb2 as wire
 
 KINDS: Final = ("kill", "pause", "transfer")
 KEY: Final = "failover"
 WRITE_INTERVAL_S: Final = 0.005
-SEND: Final = "/cluster.v1.DocumentService/Send"
 WRITE_TIMEOUT_S: Final = 10.0
 WRITES_OPEN_MAX: Final = 4096
 PAUSE_S: Final = 3.0
@@ -146,7 +143,7 @@ async def bench_failover(
         "kinds": {kind: {} for kind in kinds},
     }
     # Construct it first, so that a missing etcd raises ToolMissing before any measurement.
-    other = EtcdCluster(folder / "etcd", loaded=False) if etcd else None
+    other = EtcdCluster(folder / "etcd") if etcd else None
     async with LiveCluster(folder / "moot", 3, shards=1) as live, channels_to(live.addresses) as channels:
         await live.deploy(SPACE, example(SPACE))
         async with live.client() as client:
@@ -211,6 +208,12 @@ async def _event(contender: Contender, writers: Writers, kind: str, source: rand
     return gap_s
 
 
+def _write_to(channel: aio.Channel, mode: str) -> Write:
+    path, encode = UNARY[mode]
+    call = channel.unary_unary(path, bytes, bytes)
+    return lambda: call(encode(KEY), metadata=tuple(METADATA.items()), timeout=WRITE_TIMEOUT_S)
+
+
 class MootContender:
     """The failover benchmark's adapter for a Moot cluster of three nodes and one shard. A write is a unary send to one
     document.
@@ -220,17 +223,7 @@ class MootContender:
 
     def __init__(self, live: LiveCluster, channels: list[aio.Channel]) -> None:
         self._live = live
-        request = wire.SendRequest(document=wire.Document(space=SPACE, key=KEY), channel="put", payload=payload())
-        metadata = (("moot-principal", PRINCIPAL),)
-        self.writes: list[Write] = [
-            partial(
-                channel.unary_unary(SEND, wire.SendRequest.SerializeToString, wire.SendResponse.FromString),
-                request,
-                metadata=metadata,
-                timeout=WRITE_TIMEOUT_S,
-            )
-            for channel in channels
-        ]
+        self.writes = [_write_to(channel, "generic") for channel in channels]
 
     async def leader(self) -> int:
         return self._live.nodes.index(await self._live.leader_of(SPACE, KEY))
@@ -268,10 +261,7 @@ class EtcdContender:
 
     def __init__(self, cluster: EtcdCluster, channels: list[aio.Channel]) -> None:
         self._cluster = cluster
-        request = encode_put(KEY.encode(), payload())
-        self.writes: list[Write] = [
-            partial(channel.unary_unary(f"/{PUT}", bytes, bytes), request, timeout=WRITE_TIMEOUT_S) for channel in channels
-        ]
+        self.writes = [_write_to(channel, "etcd") for channel in channels]
 
     async def leader(self) -> int:
         return self._cluster.members.index(await asyncio.to_thread(self._cluster.leader))

@@ -110,7 +110,7 @@ async def _others_beside_flood(live: LiveCluster, others: int, seconds: float) -
 
 
 def _flood(live: LiveCluster, seconds: float) -> dict[str, Any]:
-    return load(live, "session", FLOOD_IN_FLIGHT, 1, seconds)
+    return load(live, FLOOD_IN_FLIGHT, 1, seconds)
 
 
 async def _others(live: LiveCluster, others: int, seconds: float) -> float:
@@ -121,7 +121,6 @@ async def _others(live: LiveCluster, others: int, seconds: float) -> float:
 
 async def _user(live: LiveCluster, number: int, until_s: float) -> int:
     acked = 0
-    body = payload()
     key = f"of-{number}"
     async with connect(*live.addresses, principal=f"user{number}@bench", settings=PATIENT, in_order=True) as client:
         with contextlib.suppress(DocumentExists):
@@ -130,7 +129,7 @@ async def _user(live: LiveCluster, number: int, until_s: float) -> int:
         async def send() -> None:
             nonlocal acked
             while time.perf_counter() < until_s:
-                await client.send_nowait(SPACE, key, "put", body)
+                await client.send_nowait(SPACE, key, "put", payload())
                 acked += time.perf_counter() < until_s
 
         await asyncio.gather(*(send() for _ in range(IN_FLIGHT)))

@@ -209,7 +209,7 @@ class _Cluster:
 
     async def _load(self) -> dict[str, Any]:
         """Send messages to the active documents."""
-        report = await asyncio.to_thread(load, self._live, "session", self._active, self._active, self._seconds)
+        report = await asyncio.to_thread(load, self._live, self._active, self._active, self._seconds)
         return {
             "acked_per_s": round(report["per_s"]),
             "p50_ms": round(report["p50_ms"], 2),

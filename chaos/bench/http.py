@@ -17,9 +17,8 @@ from statistics import median
 from typing import Any, Final
 
 from chaos.bench import h2load
-from chaos.bench.calls import METADATA, SERVICE
 from chaos.bench.h2load import Concurrency, Load
-from chaos.bench.load import payload
+from chaos.bench.load import METADATA, SERVICE, payload
 from chaos.bench.measuring import ProgressCallback, RunFailed, cpu_s, machine
 from chaos.live.processes import LiveCluster
 from cluster.documents.deploy import bundle
@@ -34,18 +33,21 @@ from moot import Command, Document, Request, anyone, field, on
 
 
 class Board(Document):
-    """One word."""
+    """One word. The count makes each write a change, although h2load repeats one request."""
 
     gate = anyone
     value: str = field.public("")
+    writes: int = field.private(0)
 
     @on.message
     def put(self, ctx: Command, value: str) -> None:
         self.value = value
+        self.writes += 1
 
     @on.http("/put")
     def post(self, ctx: Command, request: Request) -> None:
         self.value = request.json(dict)["value"]
+        self.writes += 1
 '''
 WAYS: Final = {"grpc": "gRPC", "http1": "POST, HTTP/1.1", "http2": "POST, HTTP/2"}
 WARM_UP: Final = 300

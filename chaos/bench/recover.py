@@ -72,10 +72,10 @@ async def _measure(folder: Path, say: ProgressCallback, messages: int, in_flight
 
 async def _send(client: Client, messages: int, in_flight: int) -> None:
     pending: deque[PendingAnswer] = deque()
-    body, sent = payload(), 0
+    sent = 0
     while sent < messages or pending:
         while sent < messages and len(pending) < in_flight:
-            pending.append(client.send_nowait(SPACE, KEY, "put", body))
+            pending.append(client.send_nowait(SPACE, KEY, "put", payload()))
             sent += 1
         await pending.popleft()
         while pending and pending[0].done():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import gc
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -13,9 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from chaos.bench import load
-from chaos.bench.load import PAYLOAD_BYTES, payload, windows
 from chaos.bench.measuring import percentile
+from chaos.bench.send import WORKLOADS
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import Finished, called
 
@@ -82,19 +79,18 @@ def test_watch_measures_deltas_and_the_cpu_wait_of_each_process(tmp_path: Path, 
 
 
 @pytest.mark.extended
-def test_send_measures_the_cpu_of_every_process_in_an_insecure_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
-    shown = run("bench", "send", "--tls", "--levels", "16", "--seconds", "0.2", "--repeat", "1", "--documents", "8")
+def test_send_measures_every_workload_in_an_insecure_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
+    options = ("--workloads", "all", "--tls", "--levels", "16", "--seconds", "0.2", "--repeat", "1", "--documents", "8")
+    shown = run("bench", "send", *options)
     assert shown.code == Exit.DONE, shown.err
-    (level,) = shown.json["levels"]
-    assert level["in_flight"] == 16
-    for way in ("session", "unary", "session_tls", "unary_tls"):
-        found = level[way]
-        assert found["acked_per_s"] > 0
-        assert 0 < found["p50_ms"] <= found["p99_ms"] <= found["max_ms"]
-        assert set(found["cpu_us_per_message"]) == {"n1", "n2", "n3", "client"}
-    for way in ("session", "unary"):
-        plain, secure = (level[name]["cpu_us_per_message_all"] for name in (way, f"{way}_tls"))
-        assert level[f"{way}_tls"]["cpu_ratio"] == pytest.approx(secure / plain, abs=0.01)
+    assert [row["workload"] for row in shown.json["workloads"]] == list(WORKLOADS)
+    for row in shown.json["workloads"]:
+        for found in (row["moot"], row["moot_tls"]):
+            assert found["acked_per_s"] > 0
+            assert 0 < found["p50_ms"] <= found["p99_ms"] <= found["max_ms"]
+        assert row["moot_tls"]["cpu_ratio"] == pytest.approx(
+            row["moot_tls"]["nodes_cpu_us"] / row["moot"]["nodes_cpu_us"], abs=0.01
+        )
     assert nodes_below(tmp_path) == []
 
 
@@ -191,15 +187,6 @@ def test_more_active_documents_than_documents_are_refused(tmp_path: Path) -> Non
     assert called("bench", "grow", "--documents", "10", "--active", "11", cwd=tmp_path).code == Exit.USAGE
 
 
-@given(in_flight=st.integers(1, 5000), documents=st.integers(1, 200))
-def test_messages_in_flight_are_spread_evenly_over_documents(in_flight: int, documents: int) -> None:
-    shares = windows(in_flight, documents)
-    assert sum(shares) == in_flight
-    assert len(shares) <= documents
-    assert max(shares) - min(shares) <= 1
-    assert min(shares) >= 1
-
-
 @given(values=st.lists(st.floats(0, 1000), min_size=1), percent=st.sampled_from([0.1, 50, 99, 100]))
 def test_percentile_is_the_nearest_rank(values: list[float], percent: float) -> None:
     ascending = sorted(values)
@@ -207,26 +194,6 @@ def test_percentile_is_the_nearest_rank(values: list[float], percent: float) -> 
     assert found in ascending
     assert sum(value <= found for value in ascending) >= len(ascending) * percent / 100
     assert sum(value < found for value in ascending) < max(1.0, len(ascending) * percent / 100)
-
-
-async def test_a_run_shorter_than_a_cluster_pause_continues_until_a_response(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    loop, waits = load._Loop(), iter([[], [], [], [0.5]])  # the warm-up, and three times the length of the run
-
-    async def run_for(*_: object) -> None:
-        loop.times += next(waits)
-
-    monkeypatch.setattr(load, "_run_for", run_for)
-    try:
-        report = await load._measure(load.Job([], {}, "session", 1, 1, 0.2), loop, asyncio.gather())
-    finally:
-        gc.enable()
-    assert (report.acknowledged, report.max_ms) == (1, 500)
-
-
-def test_payload_has_100_bytes() -> None:
-    assert len(payload()) == PAYLOAD_BYTES == 100
 
 
 @pytest.mark.parametrize("levels", ["", "0", "1,", "-5"])

@@ -146,7 +146,7 @@ async def _restart(live: LiveCluster, preemption: str) -> None:
 
 async def _run_ordinary(folder: Path, plan: Plan, in_flight: int, preemption: str) -> Figures:
     async with _fresh_cluster(folder, plan.nodes, {"preemption": preemption}) as live:
-        report = send.load(live, "session", in_flight, ORDINARY_DOCUMENTS, plan.seconds)
+        report = send.load(live, in_flight, ORDINARY_DOCUMENTS, plan.seconds)
     return {"acked_per_s": report["per_s"], "nodes_cpu_us": sum(report["cpu_us_per_message"][node] for node in live.pids)}
 
 

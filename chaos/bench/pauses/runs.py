@@ -70,7 +70,7 @@ async def _run_moot(launcher: HookedLauncher, name: str, folder: Path, size: int
 
 
 async def _run_etcd(folder: Path, size: int, plan: Plan) -> dict[str, Any]:
-    with EtcdCluster(folder, loaded=False, size=plan.nodes) as cluster:
+    with EtcdCluster(folder, size=plan.nodes) as cluster:
         async with workloads.etcd_keys(cluster, size) as load:
             await load(plan.rate, WARM_UP_SHARE * plan.seconds)
             return {**_summarize(await load(plan.rate, plan.seconds)), "version": cluster.version()}

@@ -23,8 +23,8 @@ import grpc
 import cluster
 from chaos.bench import etcd as etcd_bench
 from chaos.bench import services
-from chaos.bench.calls import METADATA, SERVICE
 from chaos.bench.etcd import Member, command_of, encode_put
+from chaos.bench.load import METADATA, SERVICE
 from chaos.bench.peers.callers import Call, CallFailed, Open, by_connections, by_grpc, increase, post, publish, subscribe
 from chaos.bench.peers.programs import HERE, Programs, version_of
 from chaos.bench.peers.server import ServerFailed, server

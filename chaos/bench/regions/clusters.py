@@ -82,7 +82,7 @@ async def etcd_cluster(folder: Path, topology: Topology) -> AsyncIterator[etcd.E
     """Start an etcd cluster in these regions. Raises EtcdFailed."""
     advertised = [port for (port,) in choose_ports(len(NODES), 1)]
     (folder / "etcd").mkdir()
-    cluster = etcd.EtcdCluster(folder / "etcd", loaded=False, advertised_peer_ports=advertised)
+    cluster = etcd.EtcdCluster(folder / "etcd", advertised_peer_ports=advertised)
     async with Relay(topology) as relay, AsyncExitStack() as stack:
         for name, port, (_, peer_port) in zip(NODES, advertised, cluster.ports, strict=True):
             server = await relay.listen(port, peer_port, partial(_route_etcd, advertised, name))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from pathlib import Path
 from typing import Annotated, Any, Concatenate, Final, ParamSpec, TypeVar
 
@@ -11,16 +11,13 @@ import typer
 
 from cluster.cli.bench.neighbours import show_neighbours
 from cluster.cli.cluster_calls import run
-from cluster.cli.output import command, err, out, print_json, progress, say, styled, table, wants_json
+from cluster.cli.output import command, err, out, print_json, progress, say, table, wants_json
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.config import SHARDS_MAX
 from cluster.foundation.humanize import counted
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-WAYS: Final = ("session", "session_tls", "unary", "unary_tls", "calls", "echo", "etcd")
-"""The transports that `moot bench send` measures, in display order."""
 
 Nodes = Annotated[int, typer.Option("--nodes", help="Number of nodes.", min=1, max=7)]
 Seconds = Annotated[float, typer.Option("--seconds", help="Duration of each measurement, in seconds.", min=0.2)]
@@ -39,50 +36,54 @@ InFolder = Annotated[
 
 @command
 def send(
+    workloads: Annotated[str, typer.Option("--workloads", help="Workloads, comma-separated, or all.")] = "spread,scattered",
     nodes: Nodes = 3,
     shards: Annotated[
         int, typer.Option("--shards", help="Number of shards. etcd always has one Raft group.", min=1, max=SHARDS_MAX)
     ] = 1,
     seconds: Seconds = 10.0,
-    levels: Annotated[
-        str, typer.Option("--levels", help="Concurrency levels (messages in flight), comma-separated.")
-    ] = "1,256,1000",
-    repeat: Annotated[int, typer.Option("--repeat", help="Number of runs per level; medians are shown.", min=1)] = 3,
+    levels: Annotated[str, typer.Option("--levels", help="Concurrency levels (messages in flight), comma-separated.")] = "256",
+    repeat: Annotated[int, typer.Option("--repeat", help="Number of rounds; medians are shown.", min=1)] = 3,
     documents: Annotated[
-        int, typer.Option("--documents", help="Number of documents to write to. etcd uses one key.", min=1)
-    ] = 1,
-    unary: Annotated[bool, typer.Option("--unary/--no-unary", help="Also measure one unary call per message.")] = True,
+        int, typer.Option("--documents", help="Number of documents, or etcd keys, for spread and scattered.", min=1)
+    ] = 1000,
+    unary: Annotated[bool, typer.Option("--unary/--no-unary", help="Include the workloads that make unary calls.")] = True,
     against: Annotated[str, typer.Option("--against", help="System to compare with: etcd.")] = "",
     tls: Annotated[bool, typer.Option("--tls", help="Also measure a secure cluster, and show the ratio of CPU times.")] = False,
     folder: InFolder = None,
 ) -> None:
     """Measure write throughput, latency and CPU time per message.
 
-    Messages are 100 bytes and fsync is enabled. Two variants use the Python client: `session` pipelines and batches messages on
-    one stream, and `unary` makes one call per message.
+    Each message stores a new value of 100 bytes, and fsync is enabled. A run fails unless exactly the acknowledged writes were
+    applied.
 
-    With --against etcd, the load generator h2load makes unary gRPC calls to etcd, to Moot (shown as `calls`) and to a bare
-    grpc.aio echo server (shown as `echo`). This needs the Debian packages etcd-server and nghttp2-client.
+    Two workloads write to many documents in turn: `spread` through a session of the Python client, and `scattered` with unary
+    gRPC calls. The others write to one document: `session`, unary `calls`, `typed` calls, calls with a `deadline`, and a `lone`
+    write at a time.
+
+    With --against etcd, etcd gets the same load as unary calls, in alternating rounds. This needs the Debian package
+    etcd-server.
 
     Exit codes: 0 success. 1 a run failed. 2 invalid usage, or a program is missing.
 
-    Example: moot bench send --seconds 5 --levels 1,256 --against etcd
+    Example: moot bench send --workloads all --seconds 2 --against etcd
     """
     if against not in ("", "etcd"):
         raise WrongUsage(f"--against must be etcd, not {against!r}")
     wanted = positive_numbers("--levels", levels)
-    from chaos.bench.send import bench_send
+    from chaos.bench.send import WORKLOADS, bench_send
 
+    names = chosen("--workloads", workloads, WORKLOADS)
     found = run_benchmark(
         bench_send,
         folder,
+        workloads=[name for name in names if unary or WORKLOADS[name].mode == "session"],
         nodes=nodes,
         shards=shards,
         seconds=seconds,
         levels=wanted,
         repeat=repeat,
         documents=documents,
-        unary=unary,
         etcd=against == "etcd",
         tls=tls,
     )
@@ -95,6 +96,14 @@ def positive_numbers(option: str, text: str) -> tuple[int, ...]:
     if not wanted or len(wanted) != len(text.split(",")):
         raise WrongUsage(f"{option} {text!r} is not a list of numbers")
     return wanted
+
+
+def chosen(option: str, text: str, known: Collection[str]) -> list[str]:
+    """Parse an option's comma-separated list of names, or `all`, and return them in the order of `known`. Raises WrongUsage."""
+    names = known if text == "all" else text.split(",")
+    if unknown := [name for name in names if name not in known]:
+        raise WrongUsage(f"{option} has no {unknown[0]!r}: choose from {', '.join(known)}, or all")
+    return [name for name in known if name in names]
 
 
 def run_benchmark(
@@ -141,44 +150,28 @@ def _tell(text: str) -> None:
 
 
 def _show_send(found: dict[str, Any]) -> None:
-    with_etcd = any("etcd" in level for level in found["levels"])
-    with_tls = any("session_tls" in level for level in found["levels"])
-    columns = (">in flight", "by", ">acked/s", ">p50 ms", ">p99 ms", ">CPU us/msg", ">client", ">nodes")
-    grid = table(*columns, *((">x etcd",) if with_etcd else ()), *((">x plain",) if with_tls else ()))
-
-    for level in found["levels"]:
-        for name in [name for name in WAYS if name in level]:
-            values = level[name]
-            ratio, cpu_ratio = (values.get(which) for which in ("ratio", "cpu_ratio"))
-            grid.add(
-                level["in_flight"],
-                name.replace("_", " "),
-                f"{values['acked_per_s']:,}",
-                f"{values['p50_ms']:.2f}",
-                f"{values['p99_ms']:.2f}",
-                *_cpu_cells(values),
-                *(("" if ratio is None else styled(f"{ratio:.2f}", "green" if ratio >= 1 else "yellow"),) if with_etcd else ()),
-                *(("" if cpu_ratio is None else f"{cpu_ratio:.2f}",) if with_tls else ()),
-            )
+    figures = (">acked/s", ">p50 ms", ">p99 ms", ">nodes us", ">client us")
+    grid = table("workload", ">documents", ">in flight", "system", *figures, ">x rate", ">x CPU", "of")
+    for row in found["workloads"]:
+        for system in ("moot", "moot_tls", "etcd"):
+            if values := row.get(system):
+                grid.add(row["workload"], f"{row['documents']:,}", row["in_flight"], system, *_send_cells(values))
     out.print(grid)
 
-    etcd = f", etcd {found['etcd_version']}" if with_etcd else ""
+    etcd = f", etcd {found['etcd_version']}" if "etcd_version" in found else ""
     say(
-        f"\n{counted(found['nodes'], 'node')}, fsync on, {found['payload_bytes']} B to "
-        f"{counted(found['documents'], 'document')}, medians of "
-        f"{found['repeat']} x {found['seconds']:g} s, {counted(found['cores'], 'core')} "
-        f"{found['machine']}{etcd}",
+        f"\nCPU times are per write. {counted(found['nodes'], 'node')}, fsync on, {found['payload_bytes']} B, medians of "
+        f"{found['repeat']} x {found['seconds']:g} s, {counted(found['cores'], 'core')} {found['machine']}{etcd}",
         "dim",
     )
 
 
-def _cpu_cells(values: dict[str, Any]) -> tuple[str, str, str]:
-    """Return the CPU time per message of all processes, of the client, and of each node."""
-    if "cpu_us_per_message" not in values:  # with h2load as the client, only the servers are measured
-        servers = values.get("servers_cpu_us_per_message")
-        return "", "", "" if servers is None else f"{servers:.0f}"
-    cpu = {name: f"{value:.0f}" for name, value in values["cpu_us_per_message"].items()}
-    return f"{values['cpu_us_per_message_all']:.0f}", cpu.pop("client"), " ".join(cpu.values())
+def _send_cells(values: dict[str, Any]) -> list[str]:
+    cells = [f"{values['acked_per_s']:,}", f"{values['p50_ms']:.2f}", f"{values['p99_ms']:.2f}"]
+    cells += [f"{values['nodes_cpu_us']:,.0f}", f"{values['client_cpu_us']:,.0f}"]
+    if "baseline" not in values:
+        return [*cells, "", "", ""]
+    return [*cells, f"{values['rate_ratio']:.2f}", f"{values['cpu_ratio']:.2f}", values["baseline"]]
 
 
 @command

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +13,8 @@ from hypothesis import strategies as st
 from chaos.bench import etcd, h2load
 from chaos.bench.etcd import EtcdCluster, EtcdFailed
 from chaos.bench.h2load import Concurrency, ToolMissing
+from chaos.bench.load import Job, open_target
+from chaos.bench.measuring import RunFailed
 
 REPORT = """\
 starting benchmark...
@@ -101,7 +102,6 @@ def test_error_for_a_missing_program_names_its_package(monkeypatch: pytest.Monke
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ToolMissing, match="etcd is not installed; on Debian: apt-get install etcd-server"):
         EtcdCluster(tmp_path)
-    assert etcd.main(["--folder", str(tmp_path)]) == 2
 
 
 def test_error_for_an_etcd_that_exits_has_the_end_of_its_log(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -124,16 +124,17 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdCluster]:
 
 
 @installed
-def test_every_put_is_counted_by_etcd_itself(cluster: EtcdCluster) -> None:
-    result = cluster.put(in_flight=16, seconds=0.2)
-    assert result.verified == result.load.requests == result.load.succeeded
-    assert 0 < result.load.p50_ms <= result.load.p99_ms <= result.load.max_ms + 1
-    assert result.server_cpu_s > 0
-    assert json.loads(json.dumps(result.to_dict()))["in_flight"] == 16
+@pytest.mark.parametrize("deadlines", [False, True])
+async def test_the_revision_rises_with_each_acknowledged_put(cluster: EtcdCluster, deadlines: bool) -> None:
+    job = Job([cluster.leader().address], cluster.pids, "etcd", 100, 7, 0.2, deadlines)
+    async with open_target(job) as target:
+        before = await target.applied()
+        latencies_s = await target.write(iter(job.keys * 150))
+        assert len(latencies_s) == await target.applied() - before == 1050
 
 
 @installed
-def test_refused_put_looks_like_success_to_the_generator(cluster: EtcdCluster) -> None:
+def test_refused_put_looks_like_success_to_h2load(cluster: EtcdCluster) -> None:
     """An empty key is refused with HTTP 200, because grpc-status is in the trailers. Only the server's count shows it."""
     leader = cluster.leader()
     before = leader.revision()
@@ -143,10 +144,10 @@ def test_refused_put_looks_like_success_to_the_generator(cluster: EtcdCluster) -
 
 
 @installed
-def test_puts_that_were_not_applied_are_not_reported_as_a_rate(cluster: EtcdCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(etcd, "encode_put", lambda key, value: b"\x12\x01x")
-    with pytest.raises(EtcdFailed, match="etcd applied 0"):
-        cluster.put(in_flight=1, seconds=0.1)
+async def test_a_refused_call_fails_the_run(cluster: EtcdCluster) -> None:
+    async with open_target(Job([cluster.leader().address], {}, "etcd", 1, 1, 0.2)) as target:
+        with pytest.raises(RunFailed, match="a call failed"):
+            await target.write(iter(["key", ""]))
 
 
 @installed

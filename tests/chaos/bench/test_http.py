@@ -10,6 +10,7 @@ from tests.router.serving import serving
 
 
 async def test_a_call_and_a_request_set_the_same_word() -> None:
+    word = payload()
     backend = MemoryBackend()
     backend.deploy(SPACE, SOURCE)
     backend.create(SPACE, KEY, "alice@acme")
@@ -17,16 +18,14 @@ async def test_a_call_and_a_request_set_the_same_word() -> None:
     async with serving(backend) as caller:  # type: ignore[arg-type]
         for way in ("gRPC", "HTTP"):
             if way == "gRPC":
-                await caller.unary(
-                    "Send", wire.SendRequest(document=document, channel="put", payload=payload()), wire.SendResponse
-                )
+                await caller.unary("Send", wire.SendRequest(document=document, channel="put", payload=word), wire.SendResponse)
             else:
-                assert (await Browser(caller.port, backend).post(f"/{SPACE}/{KEY}/put", payload())).status == 204
+                assert (await Browser(caller.port, backend).post(f"/{SPACE}/{KEY}/put", word)).status == 204
             words.append((await caller.unary("Read", wire.ReadRequest(document=document), wire.ReadResponse)).view)
             await caller.unary(
                 "Send", wire.SendRequest(document=document, channel="put", payload=b'{"value":""}'), wire.SendResponse
             )
-    assert words == [payload()] * 2
+    assert words == [word] * 2
 
 
 def test_a_ratio_compares_runs_of_the_same_round() -> None:

@@ -10,42 +10,37 @@ import pytest
 
 from chaos.bench import overload, steps
 from chaos.bench.interpreter import describe_interpreter
+from chaos.bench.send import summarize
 from cluster.cli.bench.commands import _show_send
 from cluster.foundation.command_errors import Exit
 from tests.cli.terminal import called
 
-SENT: dict[str, Any] = {
-    "acked_per_s": 1500,
-    "p50_ms": 1.0,
-    "p99_ms": 9.0,
-    "cpu_us_per_message": {"client": 11.0, "n1": 22.0, "n2": 33.0},
-    "cpu_us_per_message_all": 66.0,
-}
-LOADED: dict[str, Any] = {"acked_per_s": 900, "p50_ms": 2.0, "p99_ms": 8.0}
-RUN = {"nodes": 2, "payload_bytes": 100, "documents": 1, "repeat": 1, "seconds": 1, "cores": 2, "machine": "m", "python": "3"}
 
-
-def test_each_send_mode_has_a_row_with_ratios_under_their_headings(
+def test_send_has_a_row_for_each_system_with_the_median_ratios_of_its_rounds(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    def runs(*rates: int) -> list[dict[str, Any]]:
+        latencies = {"p50_ms": 1, "p99_ms": 9, "max_ms": 20}
+        return [
+            {"per_s": rate, "cpu_us_per_message": {"client": 5, "a": 600 / rate, "b": 600 / rate}, **latencies}
+            for rate in rates
+        ]
+
     monkeypatch.setenv("COLUMNS", "200")
-    level = {
-        "in_flight": 256,
-        "session": {**SENT, "ratio": 1.25},
-        "session_tls": {**SENT, "cpu_ratio": 1.75},
-        "calls": {**LOADED, "ratio": 0.5},
-        "etcd": {**LOADED, "servers_cpu_us_per_message": 44.0},
-    }
-    _show_send({**RUN, "levels": [level], "etcd_version": "3.5"})
-    head, *rows = [line.rstrip() for line in capsys.readouterr().out.splitlines()[:5]]
-    assert [row.split() for row in rows] == [
-        ["256", "session", "1,500", "1.00", "9.00", "66", "11", "22", "33", "1.25"],
-        ["256", "session", "tls", "1,500", "1.00", "9.00", "66", "11", "22", "33", "1.75"],
-        ["256", "calls", "900", "2.00", "8.00", "0.50"],
-        ["256", "etcd", "900", "2.00", "8.00", "44"],
+    systems = summarize({"etcd": runs(10, 60, 30), "moot": runs(20, 120, 10), "moot_tls": runs(10, 60, 10)})
+    row = {"workload": "spread", "documents": 1000, "in_flight": 256, **systems}
+    _show_send({"workloads": [row], "nodes": 2, "payload_bytes": 100, "repeat": 3, "seconds": 1, "cores": 2, "machine": "m"})
+    assert [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()[1:4]] == [
+        "spread 1,000 256 moot 20 1.00 9.00 60 5 2.00 0.50 etcd",
+        "spread 1,000 256 moot_tls 10 1.00 9.00 120 5 0.50 2.00 moot",
+        "spread 1,000 256 etcd 30 1.00 9.00 40 5",
     ]
-    etcd, plain = (head.index(name) + len(name) for name in ("x etcd", "x plain"))
-    assert [len(row) for row in rows[:3]] == [etcd, plain, etcd]
+
+
+def test_an_unknown_workload_is_refused_with_the_known_ones(tmp_path: Path) -> None:
+    refused = called("bench", "send", "--workloads", "spread,sprad", cwd=tmp_path)
+    assert refused.code == Exit.USAGE
+    assert "'sprad': choose from session, calls" in refused.err
 
 
 def test_text_and_json_name_the_interpreter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
