@@ -114,7 +114,7 @@ def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> N
     if busy.must_save and live.first_unsaved and not slicing.postpone(cache, live):
         cache.save_soon(live, turn.batch)
     replica.fanout.note_change(live)
-    replica.leader_tasks.on_applied(live, turn)
+    replica.leader_tasks.on_applied([live], turn)
     freshness = replica.access_checks.freshness
     if freshness is not None:
         freshness.changed[live.id] = None

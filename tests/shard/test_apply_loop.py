@@ -151,6 +151,8 @@ def test_each_entry_of_a_run_is_applied_at_its_own_index_and_reported_to_the_lea
     replica = client.node.core.replicas[SHARD]
     commit(replica, make(1, Kind.SEND, "a"), make(2, Kind.SEND, "b"))
     changed = []
-    monkeypatch.setattr(type(replica.leader_tasks), "on_applied", lambda tasks, live, turn: changed.append(live.id.key))
+    monkeypatch.setattr(
+        type(replica.leader_tasks), "on_applied", lambda tasks, lives, turn: changed.extend(live.id.key for live in lives)
+    )
     last = replica.applied + 2
     assert (list_outcomes(apply(replica)), replica.applied, changed) == ([(1, ""), (2, "")], last, ["a", "b"])

@@ -116,7 +116,7 @@ def test_everything_that_has_skipped_a_busy_document_catches_up_when_its_run_end
     freshness = replica.access_checks.get_freshness()
     cluster.holding = set()
     apply(replica)
-    assert [call.args[0].id for call in on_applied.call_args_list] == list(freshness.changed) == [A]
+    assert [live.id for call in on_applied.call_args_list for live in call.args[0]] == list(freshness.changed) == [A]
     assert replica.cache.next_touched == [A]
 
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from itertools import chain
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from cluster.foundation.empty import NO_ITEMS
@@ -38,6 +40,11 @@ KNOWN_MIN: Final = 1_024
 OWN_STEPS_MIN: Final = 1_000
 """A document gets its own account once its background commands in one entry have taken this many steps."""
 _OF_LEADER: Final = frozenset((TIME_PRINCIPAL, SUBSCRIBER, UPGRADER))
+_batch = itemgetter(1)
+_commands = attrgetter("commands")
+_outcomes = attrgetter("outcomes")
+_sender = attrgetter("space", "principal")
+_steps = attrgetter("steps")
 
 Costs = Mapping[tuple[str, str], tuple[int, int]]
 """The number of executed commands and their total steps, by space and principal."""
@@ -178,6 +185,12 @@ class FairShareAccounting:
 
     def costs(self) -> Costs:
         """Return the commands and steps per payer in the entry that was just applied."""
+        batches = list(map(_batch, self.ran))
+        logged = list(chain.from_iterable(map(_commands, batches)))
+        senders = set(map(_sender, logged))
+        if len(senders) == 1 and logged[0].principal not in _OF_LEADER:  # one client's batch, however many documents it has
+            return {senders.pop(): (len(logged), sum(map(_steps, chain.from_iterable(map(_outcomes, batches)))))}
+
         costs: dict[tuple[str, str], tuple[int, int]] = {}
         for live, ran in self.ran:
             for principal, commands, steps in by_principal(ran.commands, ran.outcomes):

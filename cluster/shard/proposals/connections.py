@@ -24,6 +24,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
 from cluster.documents.handlers.connections import connection_of, connection_payload
@@ -134,6 +135,7 @@ class Connections(LeaderTask):
 
     occasion = Occasion.USED
     restarts = True
+    features = MappingProxyType({"instance.connections": None})
 
     def __init__(
         self,

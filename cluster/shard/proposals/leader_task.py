@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import enum
 import math
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from cluster.errors import ClusterError
-from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.session.operations import Cause, Delta, Operation, Reply
+from cluster.ids import Name
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.causes import newest
 from cluster.shard.model.document import LiveDocument
@@ -55,6 +57,10 @@ class LeaderTask:
 
     occasion: ClassVar[Occasion] = Occasion.LOADED
     """The lowest occasion on which `concerns` and `on_change` are called."""
+    features: ClassVar[Mapping[str, object]] = NO_ENTRIES
+    """The attributes of a `LiveDocument` that can give the task work, each with its value in a document that does not use the
+    feature. Commands on an existing document that uses no task's features, and that no task has `tracked`, are not reported.
+    """
     restarts: ClassVar[bool] = False
     """Whether a new instance starts right after `end` if the replica is still the leader."""
 
@@ -72,13 +78,18 @@ class LeaderTask:
 
     @staticmethod
     def concerns(live: LiveDocument) -> bool:
-        """Return whether this document needs the task. Until the task runs, it is called after every change."""
+        """Return whether this document needs the task. It is called before `on_change`, until the task runs."""
         return False
 
     @staticmethod
     def waits(cache: DocumentCache) -> bool:
         """Return whether any existing document needs the task. It is called once, before the leader's first turn writes."""
         return False
+
+    @property
+    def tracked(self) -> tuple[Collection[Name], ...]:
+        """The documents that `on_change` must forget once they have lost their `features`."""
+        return ()
 
     @property
     def at_rest(self) -> bool:

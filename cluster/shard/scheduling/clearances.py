@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Container, Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -69,6 +69,14 @@ class Grant:
     slow: bool = False
     documents: list[Name] = field(default_factory=list)
     """The documents that are expected to pause."""
+
+
+def is_in_any(name: Name, registries: Iterable[Container[Name]]) -> bool:
+    """Return whether any of these collections has a document."""
+    for names in registries:  # noqa: SIM110 - runs for every command, and `any` takes three times as long
+        if name in names:
+            return True
+    return False
 
 
 class Clearances:

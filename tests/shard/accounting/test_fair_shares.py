@@ -64,13 +64,20 @@ def test_a_document_pays_for_its_own_expensive_background_commands():
     shares, runs = FairShareAccounting(), [("a", TIME_PRINCIPAL, OWN_STEPS_MIN), ("b", TIME_PRINCIPAL, OWN_STEPS_MIN - 1)]
     shares.ran = []
     for key, who, steps in [*runs, ("a", ANN[1], OWN_STEPS_MIN), ("b", ANN[1], 5)]:
-        ran = SimpleNamespace(commands=[SimpleNamespace(principal=who)], outcomes=[Outcome(Code.OK, b"", steps=steps)])
+        ran = SimpleNamespace(
+            commands=[SimpleNamespace(space="shop", principal=who)], outcomes=[Outcome(Code.OK, b"", steps=steps)]
+        )
         shares.ran.append((SimpleNamespace(id=DocumentId("shop", key)), ran))
     assert shares.costs() == {
         ("shop", payer_of("a")): (1, OWN_STEPS_MIN),
         ("shop", TIME_PRINCIPAL): (1, OWN_STEPS_MIN - 1),
         ANN: (2, OWN_STEPS_MIN + 5),
     }
+    runs = shares.ran
+    shares.ran = runs[:1]
+    assert shares.costs() == {("shop", payer_of("a")): (1, OWN_STEPS_MIN)}
+    shares.ran = runs[2:]
+    assert shares.costs() == {ANN: (2, OWN_STEPS_MIN + 5)}
 
 
 @pytest.mark.parametrize("of", ["spaces", "principals"])

@@ -77,7 +77,7 @@ def test_a_document_waits_before_its_command_and_has_higher_limits_only_for_a_re
     assert shard.catch_up() == {4: usual if aborted else RETRY_PATIENCE, 5: usual, 6: usual}
     assert not replica.cache.unready.parked
     replica.cache.load_parked.assert_called_once()
-    replica.leader_tasks.on_applied.assert_called_once_with(shard.parked.live, shard.turn)
+    replica.leader_tasks.on_applied.assert_called_once_with([shard.parked.live], shard.turn)
     replica.retry_apply.assert_called_once()
 
 

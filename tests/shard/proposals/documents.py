@@ -40,8 +40,9 @@ class Documents(FakeCache):
 
     def add(self, key, space="shop", *, saved=True, pending=None, links=None, connections=None, **fields):
         instance = SimpleNamespace(pending=pending, links=links, connections=connections, has_debts=False)
+        instance.outbox = instance.remote_policies = None
         defaults = {"epoch": 1, "upgraded_index": 0, "frozen": "", "code_hash": b"code", "lifetime": None, "due_ms": None}
-        defaults |= {"alive": True, "upgrade_failed": 0, "overdue_ms": 0}
+        defaults |= {"alive": True, "upgrade_failed": 0, "overdue_ms": 0, "heard": None, "parting": ()}
         defaults |= {"program": SimpleNamespace(link_uses=getattr(links, "uses", NO_LINK_USES))}
         live = SimpleNamespace(id=DocumentId(space, key), instance=instance, **defaults | fields)
         self.all[live.id] = self.unsaved[live.id] = live

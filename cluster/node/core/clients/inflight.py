@@ -7,8 +7,11 @@ still open it.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from itertools import repeat
+from operator import attrgetter
 
-from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import NodeId, ShardId
 
 REMOTE_OPERATION_TIMEOUT_MS = 10_000.0
@@ -23,6 +26,8 @@ Key = tuple[int, int]
 
 
 _AwaitedReplies = dict[Key, tuple[ShardId, float]]
+_UNWATCH = Kind.UNWATCH.value
+_id = attrgetter("id")
 
 
 class InflightOperations:
@@ -44,10 +49,10 @@ class InflightOperations:
         # a live query is always sent alone
         is_live_query = len(operations) == 1 and operations[0].kind == Kind.QUERY and operations[0].stays
         owed = (self._standing if is_live_query else self._by_node).setdefault(node, {})
-        for operation in operations:
-            if operation.kind != Kind.UNWATCH:
-                owed.pop((number, operation.id), None)  # keep the order by age: a reopened watch moves to the end
-                owed[(number, operation.id)] = (shard, now_ms)
+        keys = [(number, operation.id) for operation in operations if operation.kind != _UNWATCH]
+        for key in owed.keys() & keys:
+            del owed[key]  # keep the order by age: a reopened watch moves to the end
+        owed.update(zip(keys, repeat((shard, now_ms))))
 
     def take(self, node: NodeId, number: int, operation: int) -> ShardId | None:
         """Remove an operation that was answered or canceled. Returns its shard, or None if it was not in flight to `node`."""
@@ -57,6 +62,12 @@ class InflightOperations:
             if found is not None:
                 return found[0]
         return None
+
+    def take_answered(self, node: NodeId, number: int, replies: list[Reply]) -> list[ShardId | None]:
+        """Like `take`, for the operation of each reply."""
+        owed = self._by_node.get(node, NO_ENTRIES)
+        found = map(owed.pop, zip(repeat(number), map(_id, replies)), repeat(None))
+        return [sent[0] if sent else self.take(node, number, reply.id) for reply, sent in zip(replies, found, strict=True)]
 
     def take_anywhere(self, number: int, operation: int) -> None:
         """Remove an operation, whichever peer it was sent to."""

@@ -17,6 +17,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, Instance, RemotePolicies
@@ -104,6 +105,8 @@ class RemotePolicyTask(LeaderTask):
         "_untimed",
         "waiting",
     )
+
+    features = MappingProxyType({"instance.remote_policies": None})
 
     def __init__(
         self,

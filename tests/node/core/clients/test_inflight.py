@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.node.core.clients.inflight import (
     LOOK_EVERY_MS,
     REMOTE_OPERATION_TIMEOUT_MS,
@@ -32,7 +32,8 @@ def test_each_operation_leaves_the_table_once_and_for_the_right_reason(seed):
             table.record_sent(node, stream, shard, [build(9, Kind.UNWATCH)], now_ms)
             sent[node, stream, number] = shard, now_ms
         elif action == 6:
-            assert table.take(node, stream, number) == sent.pop((node, stream, number), [None])[0]
+            expected = [sent.pop((node, stream, each), [None])[0] for each in (number, shard)]
+            assert table.take_answered(node, stream, [Reply(number), Reply(shard)]) == expected
         elif action == 7:
             table.take_anywhere(stream, number)
             sent = {key: each for key, each in sent.items() if key[1:] != (stream, number)}
