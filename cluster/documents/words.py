@@ -89,7 +89,8 @@ def split_terms(text: str, *, is_query: bool) -> list[str]:
     Page tokens hash the terms of a query and the result of `words`, so neither may change.
     """
     folded = _fold(text)
-    terms = [name for name in dict.fromkeys(map(str.lower, _NAME.findall(text))) if name[0] in _INITIAL.findall(folded)]
+    names = _NAME.findall(text) if "+" in text or "#" in text else []  # the search takes longer than the split
+    terms = [name for name in dict.fromkeys(map(str.lower, names)) if name[0] in _INITIAL.findall(folded)]
     if folded.isascii():
         return terms + folded.split()
 

@@ -100,11 +100,17 @@ def check_repair(program: Program, payload: bytes) -> None:
 
 def check_state(program: Program, state: bytes) -> None:
     """Raise TooLarge if defaults add too much to an encoded state. Only an edited state omits any field."""
-    if isinstance(program, DocumentProgram):
-        types = {name: spec.type for name, spec in program.declaration.fields.items()}
-        if len(state) >= expansion.safe_bytes(types.values(), UNMETERED_MAX, empty_bytes=1):
-            with suppress(*UNDECODABLE):
-                expansion.check("the state", _members(types, msgspec.msgpack.decode(state)), UNMETERED_MAX)
+    if not isinstance(program, DocumentProgram):
+        return
+    if program.small_state_bytes is None:
+        program.small_state_bytes = expansion.safe_bytes(_fields(program).values(), UNMETERED_MAX, empty_bytes=1)
+    if len(state) >= program.small_state_bytes:
+        with suppress(*UNDECODABLE):
+            expansion.check("the state", _members(_fields(program), msgspec.msgpack.decode(state)), UNMETERED_MAX)
+
+
+def _fields(program: DocumentProgram) -> dict[str, StateType]:
+    return {name: spec.type for name, spec in program.declaration.fields.items()}
 
 
 def _parameters(program: DocumentProgram, channel: str) -> dict[str, StateType]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import copy
 import itertools
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cluster.documents import canonical_json, paced_values
@@ -21,7 +22,7 @@ from cluster.documents.declaration.compatibility import flows_changed, handlers_
 from cluster.documents.declaration.declaration import Declaration
 from cluster.documents.execution import lost_work
 from cluster.documents.execution.instance import DocumentInstance
-from cluster.documents.handlers.alarms import ASKS_FIELD, UNDO_ASKS
+from cluster.documents.handlers.alarms import ASKS_FIELD, NO_WAITS, UNDO_ASKS, waits_of
 from cluster.documents.handlers.author_errors import error_id_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.meter import METER
@@ -29,6 +30,7 @@ from cluster.documents.runtime import NO_RENAMES, Code, Concessions, Invocation,
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.old_state import OldStateTypes
+from cluster.documents.state.root import FieldSpec
 from cluster.documents.stored_formats.rules import CLAIMS_PER_DEPLOYMENT, PENDING_UNDO_ASKS, RECORD_UPGRADES
 from cluster.documents.verdicts import NO_CALLER
 from cluster.errors import InvalidRequest, StorageDamaged
@@ -42,6 +44,48 @@ ROW_STEPS = 1_000
 """Steps added to the budget of an upgrade for each record that has a hook."""
 
 
+class Migration:
+    """What the upgrades of all documents between two programs have in common. It refers to neither program.
+
+    renames, narrows: see `plan_migration`.
+    old_fields: the result of `_renew_fields`, once it was needed.
+    hooks: the document's hooks, in order. One that covers several versions runs once.
+    reads_old_state: whether a conversion or a hook receives old values.
+    running: the new document and the command, during the one upgrade that uses this object.
+    """
+
+    __slots__ = ("hooks", "narrows", "old_fields", "plan", "reads_old_state", "renames", "running")
+
+    def __init__(self, before: DocumentProgram, after: DocumentProgram, renames: Renames, *, narrows: bool) -> None:
+        old = before.declaration
+        new = after.declaration
+        self.renames = renames
+        self.narrows = narrows
+        self.running: list[Any] = []
+        narrows = narrows and old.version not in new.upgrades
+        self.plan = plan_migration(old, new, partial(_run_record_hook, self.running), renames, narrows=narrows)
+        hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
+        self.hooks = [hook for hook, _ in itertools.groupby(hooks)]
+        self.reads_old_state = bool(self.plan.conversions) or any(hook.takes_before for hook in self.hooks)
+        self.old_fields: dict[str, FieldSpec] | None = None
+
+    def load_old(self, before: DocumentProgram, after: DocumentProgram, document: DocumentId, state: bytes) -> DocumentInstance:
+        """Load an old state for the conversions and hooks."""
+        if after.semantics < RECORD_UPGRADES:
+            return before.load(document, state)
+        if self.old_fields is None:
+            self.old_fields = _renew_fields(before, after)
+        return _with_fields(before, self.old_fields).load(document, state)
+
+
+def _run_record_hook(running: list[Any], hook: Callable[..., Any], record: type[Record], row: object) -> object:
+    """Call a record's hook. Each row adds to the budget, so that documents of any size can be upgraded."""
+    METER.grant(ROW_STEPS)
+    if isinstance(row, Node):  # the handle marks its contents as the old document's, so they are copied when stored
+        hand_out(row, row._moot_reached())
+    return hook(*running, Before(row, None, record))
+
+
 def upgrade(
     program: DocumentProgram,
     document: DocumentId,
@@ -52,32 +96,42 @@ def upgrade(
     concessions: Concessions,
 ) -> tuple[DocumentInstance | None, Outcome]:
     """See runtime.Program.upgrade."""
+    migration = program.migrations.pop(before, None)  # this upgrade may pause, and another one start
+    if migration is None or migration.renames != renames or migration.narrows != concessions.narrows:
+        migration = Migration(before, program, renames, narrows=concessions.narrows)
+    try:
+        return _migrate(migration, program, document, state, before, invocation, cancels=concessions.cancels)
+    finally:
+        migration.running.clear()
+        program.migrations[before] = migration
+
+
+def _migrate(
+    migration: Migration,
+    program: DocumentProgram,
+    document: DocumentId,
+    state: bytes,
+    before: DocumentProgram,
+    invocation: Invocation,
+    *,
+    cancels: bool,
+) -> tuple[DocumentInstance | None, Outcome]:
     old = before.declaration
     new = program.declaration
-    running: list[Any] = []  # the new document and the command
-
-    def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:
-        """Call a record's hook. Each row adds to the budget, so that documents of any size can be upgraded."""
-        METER.grant(ROW_STEPS)
-        if isinstance(row, Node):  # the handle marks its contents as the old document's, so they are copied when stored
-            hand_out(row, row._moot_reached())
-        return hook(*running, Before(row, None, record))
-
-    taken = plan_migration(old, new, run, renames, narrows=concessions.narrows and old.version not in new.upgrades)
+    taken = migration.plan
     if taken.changes and old.version not in new.upgrades:
         return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in taken.changes))
 
-    if concessions.cancels:
+    if cancels:
         remaining = _without_lost_work(before, document, state, new, invocation)
         if isinstance(remaining, Outcome):
             return None, remaining
         state = remaining
 
-    reader = before
-    if new.semantics >= RECORD_UPGRADES:
-        reader = _with_new_classes(before, program)
-    previous = reader.load(document, state)
-    instance = DocumentInstance(program, document)
+    previous: Any = None
+    if migration.reads_old_state or waits_of(state) is not NO_WAITS:
+        previous = migration.load_old(before, program, document, state)
+    instance = DocumentInstance(program, document, is_new=False)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
     except StorageDamaged as error:  # the old class loaded this state, so it is intact but incompatible
@@ -85,27 +139,20 @@ def upgrade(
     if new.semantics >= CLAIMS_PER_DEPLOYMENT:
         instance.forget_claims()
 
-    pending = previous.pending_handlers()
-    if max(old.semantics, new.semantics) < PENDING_UNDO_ASKS:
-        pending -= {UNDO_ASKS}
-    gone = handlers_gone(pending, new)
-    if old.flows:  # `deploy` does not check documents that revert to earlier code
-        gone += [change for name, change in flows_changed(old, new).items() if name in pending]
-    if gone:
-        return None, _refuse_upgrade(invocation, "; ".join(change.reason for change in gone))
+    if previous is not None and (why := _explain_stranded(previous.pending_handlers(), old, new)):
+        return None, _refuse_upgrade(invocation, why)
 
     def run_all(document: Document, ctx: Command) -> None:
-        running[:] = document, ctx
+        migration.running[:] = document, ctx
         if taken.conversions:
             instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
         if instance.pending is not None and instance.pending.flows is not None:
             instance.pending.flows.take_over(
-                lambda path: translate_path(path, old, new, taken.sources, renames), invocation.now_ms
+                lambda path: translate_path(path, old, new, taken.sources, migration.renames), invocation.now_ms
             )
         if instance.pending is not None and old.zones.rules:
             instance.pending.adopt_zone_rules(old.zones)
-        hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
-        for path, (hook, _) in enumerate(itertools.groupby(hooks)):  # a hook that covers several versions runs once
+        for path, hook in enumerate(migration.hooks):
             if hook.takes_before:
                 hook.function(document, ctx, Before(previous.document, document if path else None))
             else:
@@ -122,6 +169,16 @@ def upgrade(
     outcome.changes = None
     outcome.change_bytes = 0
     return instance, outcome
+
+
+def _explain_stranded(pending: frozenset[str], old: Declaration, new: Declaration) -> str:
+    """Explain why the new code cannot take over the pending work of these handlers, or return "" if it can."""
+    if max(old.semantics, new.semantics) < PENDING_UNDO_ASKS:
+        pending -= {UNDO_ASKS}
+    gone = handlers_gone(pending, new)
+    if old.flows:  # `deploy` does not check documents that revert to earlier code
+        gone += [change for name, change in flows_changed(old, new).items() if name in pending]
+    return "; ".join(change.reason for change in gone)
 
 
 def _without_lost_work(
@@ -164,7 +221,7 @@ def carry_over(
         raise refuse("; ".join(change.reason for change in taken.changes))
     instance = DocumentInstance(program, document)
     try:
-        previous = _with_new_classes(before, program).load(document, state)
+        previous = _with_fields(before, _renew_fields(before, program)).load(document, state)
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
         instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
     except (StorageDamaged, TypeError, ValueError) as error:
@@ -172,11 +229,17 @@ def carry_over(
     return instance.dump(), [name for name in program.declaration.fields if name not in taken.sources and name[0] != "-"]
 
 
-def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> DocumentProgram:
-    """Return a copy of the old program that loads values as instances of the new code's classes, where they are compatible."""
+def _renew_fields(before: DocumentProgram, after: DocumentProgram) -> dict[str, FieldSpec]:
+    """Return the old fields, adapted to load values as instances of the new code's classes where they are compatible."""
+    old = before.declaration
+    hooked = {record for since, record in after.declaration.record_upgrades if since == old.version}
+    return OldStateTypes(after.classes, hooked, after.declaration.semantics).fields(old.fields)
+
+
+def _with_fields(before: DocumentProgram, fields: dict[str, FieldSpec]) -> DocumentProgram:
+    """Return a copy of a program with other fields."""
     declaration = copy.copy(before.declaration)
-    hooked = {record for since, record in after.declaration.record_upgrades if since == declaration.version}
-    declaration.fields = OldStateTypes(after.classes, hooked, after.declaration.semantics).fields(declaration.fields)
+    declaration.fields = fields
     renewed = copy.copy(before)
     renewed.declaration = declaration
     return renewed

@@ -12,7 +12,7 @@ import enum
 import gc
 from collections import deque
 from collections.abc import Collection
-from itertools import islice
+from itertools import islice, repeat
 from sys import getsizeof
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ from cluster.documents.state.journal import Lifetime
 from cluster.documents.state.node import Node
 from cluster.documents.state.types import StateType
 from cluster.documents.state.values.index import Indexes
+from cluster.documents.state.values.lists import List
 from cluster.documents.state.values.record import Record
 from cluster.documents.state.values.text import Text
 
@@ -45,12 +46,14 @@ def overhead(value: Any, samples: int = SAMPLES) -> int:
         return getsizeof(value) - len(value)
     if kind is int or kind is float:
         return getsizeof(value)
+    if kind is List:
+        return getsizeof(value) + overhead(value._items, samples)
+    if kind is list or kind is tuple or kind is deque:
+        return getsizeof(value) + _estimate_overhead(value, samples)
     if isinstance(value, _SHARED):
         return 0
     if kind is dict:
         return getsizeof(value) + _estimate_overhead(value, samples) + _estimate_overhead(value.values(), samples)
-    if kind is list or kind is tuple or kind is deque:
-        return getsizeof(value) + _estimate_overhead(value, samples)
 
     if isinstance(value, Record) or (not isinstance(value, Node) and hasattr(value, "__dict__")):
         parts = list(value.__dict__.values())  # the field names are shared
@@ -74,4 +77,4 @@ def _estimate_overhead(values: Collection[Any], samples: int) -> int:
         return 0
     chosen = list(islice(values, 0, None, len(values) // samples | 1))  # an odd stride samples alternating values evenly
     left = max(SAMPLES_MIN, samples // len(chosen))
-    return sum([overhead(value, left) for value in chosen]) * len(values) // len(chosen)
+    return sum(map(overhead, chosen, repeat(left))) * len(values) // len(chosen)

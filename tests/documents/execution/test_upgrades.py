@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import textwrap
+from functools import partial
 from typing import Any
 
 import pytest
@@ -18,6 +20,7 @@ from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Instance, Invocatio
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import loaded
+from tests.documents.pauses import interleave, pausing
 from tests.stored_bundles import stored
 
 PLACE = DocumentId("stage", "one")
@@ -715,3 +718,47 @@ class Shop(Document, version={{version}}):
 """
     old, new = program(source.format(version=1, value="grey")), program(source.format(version=2, value="gray") + hook)
     assert view(carried(old, new, filled(old, ("fill", {}))))["total"] == {"gray": 2}
+
+
+def test_upgrades_share_their_plan_but_not_their_document_and_do_not_retain_the_old_code() -> None:
+    old = program(
+        """
+        class Row(Record):
+            number: int
+
+        class Sheet(Document, version=1):
+            gate = anyone
+            name: str = field.public("")
+            rows: list[Row] = field.public()
+
+            @on.message
+            def fill(self, ctx: Command, name: str) -> None:
+                self.name = name
+                self.rows = [Row(number) for number in range(3)]
+        """
+    )
+    new = program(
+        """
+        class Row(Record):
+            owner: str
+
+        class Sheet(Document, version=2):
+            gate = anyone
+            name: str = field.public("")
+            rows: list[Row] = field.public()
+
+            @on.upgrade(since=1, record=Row)
+            def name_row(self, ctx: Command, before: Before) -> Row:
+                return Row("".join([letter for letter in self.name]))
+        """
+    )
+    jobs = [partial(upgraded, old, new, filled(old, ("fill", {"name": name}))) for name in "ab"]
+    jobs[0]()
+    with pausing():
+        results = interleave(jobs)
+    assert [view(after)["rows"] for after, _ in results] == [[{"owner": name}] * 3 for name in "ab"]
+
+    assert list(new.migrations) == [old]
+    del old, jobs
+    gc.collect()
+    assert not new.migrations
