@@ -24,13 +24,13 @@ from cluster.shard.model.code.unlisted_code import UnlistedCode
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
-from cluster.shard.scheduling.upgrade_pace import BATCH_MS, batch_size, turn_ms
+from cluster.shard.scheduling.upgrade_pace import BATCH_MS, batch_scale, batch_size, turn_ms
 
 OUTDATED_MAX: Final = 4096
 """The maximum number of outdated documents that the search keeps in memory."""
 SHARES: Final = 8
 """The search takes only this part of a slice, because each query that runs meanwhile needs several turns."""
-UPGRADED_AT_ONCE: Final = 256
+UPGRADED_AT_ONCE: Final = 4096
 """The maximum number of documents upgraded per housekeeping round. Rounds are about a second apart."""
 BYTES_PER_WEIGHT: Final = 512
 """A document weighs 1, and 1 more for this much of its exports."""
@@ -187,7 +187,9 @@ class OutdatedDocuments:
             self._end_batch()
 
         each_ms = self._scheduler.upgrade_ms(self._space.name)
-        size = int(min(BATCH_WEIGHT, batch_size(each_ms)))
+        has_clients = self._scheduler.has_clients(now_ms)
+        scale = batch_scale(has_clients=has_clients)
+        size = int(min(scale * BATCH_WEIGHT, batch_size(each_ms, scale)))
         self._sought = min(len(self._keys) + size, OUTDATED_MAX)
         self.search()
         if self._unsearched is None:  # otherwise the same documents would be retried until the round ends
@@ -195,7 +197,7 @@ class OutdatedDocuments:
 
         count = min(len(self._keys), self._allowance, size)
         work_ms = count * (BATCH_MS if each_ms is None else each_ms)
-        needed_ms = turn_ms(work_ms, has_clients=self._scheduler.has_clients(now_ms))
+        needed_ms = turn_ms(work_ms, has_clients=has_clients)
         if needed_ms > 2 * self._booked_ms:  # it has no turn, or one from before the cost was known or the clients came
             self._booked_ms = needed_ms
             starts_ms = self._scheduler.upgrade_pace.book(now_ms, needed_ms)
@@ -203,12 +205,11 @@ class OutdatedDocuments:
                 self._resumes_ms = starts_ms
                 return
         self._booked_ms = 0.0
-        self._request(count, now_ms)
+        self._request(count, scale * BATCH_WEIGHT, now_ms)
 
-    def _request(self, count: int, now_ms: float) -> None:
-        """Request up to `count` upgrades. The documents take turns, so one that cannot be upgraded blocks no other."""
+    def _request(self, count: int, room: int, now_ms: float) -> None:
+        """Request up to `count` upgrades, of about this weight. The documents take turns, so a stuck one blocks no other."""
         self._requested_ms = now_ms
-        room = BATCH_WEIGHT
         for key, weight in list(islice(self._keys.items(), count)):
             if room <= 0:
                 break

@@ -13,15 +13,22 @@ SHARE: Final = 1 / 5
 """The share of a node's time that the batches get. It is below that of the slow lane, which thus has room for clients."""
 IDLE_SHARE: Final = 2 / 3
 """Their share while the node serves no client. The first request ends it, and so still meets only one batch."""
+IDLE_SCALE: Final = 4
+"""How many times larger a batch then is. Replicating and syncing a small one costs as much as its upgrades."""
 
 
-def batch_size(each_ms: float | None) -> float:
+def batch_scale(*, has_clients: bool) -> int:
+    """Return the factor for the limits of a batch."""
+    return 1 if has_clients else IDLE_SCALE
+
+
+def batch_size(each_ms: float | None, scale: int) -> float:
     """Return how many upgrades fit into a batch. `each_ms` is the cost of one, or None if none was measured."""
     if each_ms is None:
         return 1
     if not each_ms:
         return math.inf
-    return max(1, BATCH_MS // each_ms)
+    return max(1, scale * BATCH_MS // each_ms)
 
 
 def turn_ms(work_ms: float, *, has_clients: bool) -> float:

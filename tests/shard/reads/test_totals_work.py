@@ -13,7 +13,8 @@ from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.persistence import slice_budget
 from cluster.shard.reads import index_pages, live_queries, outdated, totals
-from cluster.shard.scheduling.upgrade_pace import BATCH_MS, IDLE_SHARE, SHARE
+from cluster.shard.scheduling import upgrade_pace
+from cluster.shard.scheduling.upgrade_pace import BATCH_MS, IDLE_SCALE, IDLE_SHARE, SHARE
 from tests.shard.lone_replica import raising
 from tests.shard.parts import STREAM
 from tests.shard.persistence.disk import name
@@ -35,6 +36,12 @@ def follow(leader, cursor=(), feed="Lines"):
     """Return the next cursor of a feed, and the keys that it delivers."""
     _, cursor, _, changes = json.loads(leader.ask(leader.make_query(feed, json.dumps(cursor).encode())))["merged"]
     return cursor, "".join(each["document"] for each in changes)
+
+
+@pytest.fixture
+def unscaled(monkeypatch):
+    """Give an idle node the batches of one that has clients."""
+    monkeypatch.setattr(upgrade_pace, "IDLE_SCALE", 1)
 
 
 def request_upgrades(leader, documents):
@@ -300,7 +307,7 @@ def test_the_spaces_of_a_shard_take_turns(monkeypatch):
     assert [sum(store.entry(key).position > 2 for key in "abc") for store in stores] == [1, 1]
 
 
-def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(monkeypatch):
+def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(monkeypatch, unscaled):
     monkeypatch.setattr(outdated, "BATCH_WEIGHT", 1)
     leader = Leader("abc")
     assert not leader.totals.outdated, "no space is queried"
@@ -326,7 +333,7 @@ def test_each_batch_of_upgrades_begins_when_the_pause_after_the_last_one_ends(mo
     assert list(leader.cache.touched) == [name("b")]
 
 
-def test_no_batch_of_upgrades_is_requested_while_one_of_the_last_is_queued(monkeypatch):
+def test_no_batch_of_upgrades_is_requested_while_one_of_the_last_is_queued(monkeypatch, unscaled):
     monkeypatch.setattr(outdated, "BATCH_WEIGHT", 2)
     leader = Leader("abcd")
     leader.deploy(DOUBLED)
@@ -345,13 +352,27 @@ def test_no_batch_of_upgrades_is_requested_while_one_of_the_last_is_queued(monke
 
 
 @pytest.mark.parametrize(("each_ms", "batch"), [(None, "a"), (500.0, "a"), (BATCH_MS / 3, "abc"), (0.0, "abcd")])
-def test_a_batch_of_upgrades_is_sized_by_their_cost(each_ms, batch):
+def test_a_batch_of_upgrades_is_sized_by_their_cost(each_ms, batch, unscaled):
     leader = Leader("abcd")
     leader.deploy(DOUBLED)
     leader.set_upgrade_ms(each_ms)
     documents = leader.find_outdated()
     documents.begin_round()
     assert request_upgrades(leader, documents) == batch
+
+
+@pytest.mark.parametrize(("each_ms", "weight"), [(BATCH_MS, 16), (0.0, 1)])
+@pytest.mark.parametrize(("has_clients", "size"), [(True, 1), (False, IDLE_SCALE)])
+def test_only_a_node_without_clients_has_larger_batches(has_clients, size, each_ms, weight, monkeypatch):
+    monkeypatch.setattr(outdated, "BATCH_WEIGHT", weight)
+    leader = Leader("abcdef")
+    leader.deploy(DOUBLED)
+    leader.set_upgrade_ms(each_ms)
+    if has_clients:
+        leader.reads.scheduler.read_ms = 0
+    documents = leader.find_outdated()
+    documents.begin_round()
+    assert len(request_upgrades(leader, documents)) == size
 
 
 def test_the_shards_of_a_node_take_turns_and_book_again_if_upgrades_turn_out_to_be_costly():
@@ -373,7 +394,7 @@ def test_the_shards_of_a_node_take_turns_and_book_again_if_upgrades_turn_out_to_
     assert list(leader.cache.touched) == [name("a")]
 
 
-def test_turns_that_were_booked_on_an_idle_node_are_booked_again_once_it_has_clients():
+def test_turns_that_were_booked_on_an_idle_node_are_booked_again_once_it_has_clients(unscaled):
     leader = Leader("abcd")
     leader.deploy(DOUBLED)
     leader.set_upgrade_ms(BATCH_MS)
@@ -437,7 +458,7 @@ def test_documents_that_stay_outdated_take_turns_and_are_requested_once_per_roun
 
 
 @pytest.mark.parametrize(("batch_weight", "batch"), [(3, "a"), (4, "ab"), (6, "ab"), (7, "abc")])
-def test_large_exports_make_batches_smaller(batch_weight, batch, monkeypatch):
+def test_large_exports_make_batches_smaller(batch_weight, batch, monkeypatch, unscaled):
     leader = Leader("abcd")
     monkeypatch.setattr(outdated, "BATCH_WEIGHT", batch_weight)
     monkeypatch.setattr(outdated, "BYTES_PER_WEIGHT", len(leader.live("a").shown) // 2)
@@ -462,7 +483,7 @@ def test_the_search_proceeds_in_slices_up_to_its_limit(monkeypatch):
     assert request_upgrades(leader, documents) == "abcd"
 
 
-def test_a_small_batch_searches_for_only_as_many_documents_as_it_upgrades():
+def test_a_small_batch_searches_for_only_as_many_documents_as_it_upgrades(unscaled):
     leader = Leader("abcdef")
     leader.deploy(DOUBLED)
     leader.set_upgrade_ms(BATCH_MS / 2)

@@ -10,6 +10,7 @@ from cluster.documents.deploy import bundle
 from cluster.foundation.session.operations import Kind
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads import outdated
+from cluster.shard.scheduling.upgrade_pace import IDLE_SCALE
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.moving import SHARD
 
@@ -38,7 +39,7 @@ def test_a_restarted_node_compiles_the_code_of_an_indexed_space():
 
 @pytest.mark.parametrize("weight", [1, 8])
 def test_idle_documents_are_upgraded_in_batches_of_bounded_weight(weight, monkeypatch, tmp_path):
-    batch = outdated.BATCH_WEIGHT // weight
+    batch = IDLE_SCALE * outdated.BATCH_WEIGHT // weight
     world, client = start_cold(3 * batch, "." * (weight - 1) * outdated.BYTES_PER_WEIGHT)
     requested, touch = Counter(), DocumentCache.touch
     monkeypatch.setattr(DocumentCache, "touch", lambda cache, name: requested.update([world.now_ms]) or touch(cache, name))
