@@ -63,9 +63,7 @@ class _InProcessConnection:
             return read_operation(document, wire.CONSISTENCY_LINEARIZABLE, None, self._principal, payload, channel)
         if kind is Kind.ANSWER:
             channel, payload = "", answer_payload(channel, payload)
-        write = write_operation(kind, document, channel, payload, b"", self._principal, _LIMITS)
-        write.session = b""  # nothing is retried, and a gateway's random key would make simulations irreproducible
-        return write
+        return write_operation(kind, document, channel, payload, b"", self._principal, _LIMITS)
 
 
 class InProcessClient(Client):

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-import os
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
@@ -21,7 +20,7 @@ from urllib.parse import unquote
 from cluster.errors import InvalidName, PermissionDenied, Unauthenticated
 from cluster.foundation.guests import GUEST_TOKEN, guest_of, is_guest
 from cluster.foundation.logs import log_event
-from cluster.foundation.session.identity import GATEWAY_KEY_RANDOM_BYTES, IDENTITY_BYTES, TIME_BYTES, gateway_key
+from cluster.foundation.session.identity import IDENTITY_BYTES, TIME_BYTES
 from cluster.ids import Principal
 from cluster.router.auth import audit
 from cluster.router.auth.guest_admission import GuestAdmission
@@ -178,8 +177,8 @@ def scoped_idempotency_key(principal: str, key: bytes) -> bytes:
 
 
 def key_of_call(principal: str, key: bytes) -> bytes:
-    """The idempotency key for a unary call. If the caller gave none, a random key protects this gateway's own retries."""
-    return scoped_idempotency_key(principal, key) if key else gateway_key(os.urandom(GATEWAY_KEY_RANDOM_BYTES))
+    """The idempotency key for a unary call. It is empty if the caller gave none, and `UnaryCalls` then numbers the call."""
+    return scoped_idempotency_key(principal, key) if key else b""
 
 
 @lru_cache(maxsize=REMEMBERED_MAX)

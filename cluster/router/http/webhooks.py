@@ -16,7 +16,6 @@ from cluster.documents.http.webhooks import SOURCE_HEADER, TYPE_HEADER, UNSIGNED
 from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
-from cluster.router.auth.identity import key_of_call
 from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.auth.webhook_signatures import verification_error
 
@@ -48,4 +47,4 @@ def verified_operation(
     request = Request("POST", WEBHOOK_PATH + name, MultiDict(), attributes, body, media_type)
     sender = webhook_sender(document.space, name)
     payload = delivery_payload(request, delivery.id)
-    return Operation(0, Kind.SEND.value, *document, sender, HTTP_CHANNEL, payload, key_of_call(sender, b""))
+    return Operation(0, Kind.SEND.value, *document, sender, HTTP_CHANNEL, payload)

@@ -2,6 +2,8 @@
 
 session.py             sessions, which multiplex operations and watches on one stream
 unary.py               runs single operations, and retries them within the caller's deadline
+retries.py             the rules for those retries
+gateway_session.py     numbers the writes without an idempotency key, so that a retry is recognized
 delta_stream.py        streams one document's deltas, for gRPC's Watch and for HTTP
 codec.py               converts messages to operations, and unary replies to messages
 frames.py              the JSON encoding of session messages, for browsers

@@ -71,11 +71,12 @@ async def test_a_handler_sees_the_normalized_request():
     assert (exchange.headers["moot-position"], exchange.headers["cache-control"]) == ("3.7", "no-store")
 
     sessions = []
-    for options in ({"idempotency_key": key}, {"idempotency_key": "other"}, {}, {}):
+    for options in ({"idempotency_key": key}, {"idempotency_key": "other"}, {}):
         await edge.ask("PUT /text/a/", PAGE, **options)
         sessions.append(edge.seen[0].session)
     assert sessions[0] == operation.session
-    assert len(set(sessions)) == 4
+    assert sessions[1] not in (operation.session, b"")
+    assert sessions[2] == b"", "`UnaryCalls` numbers it"
 
 
 async def test_an_increment_names_its_tally_and_amount():

@@ -124,7 +124,7 @@ async def test_an_unknown_outcome_is_resolved_under_the_same_key(caller: Caller)
 async def test_a_call_is_not_retried_after_its_idempotency_key_expires(
     failure: Failure, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.router.sessions.unary.repeatable_ms", lambda key: 0)
+    monkeypatch.setattr("cluster.router.sessions.retries.repeatable_ms", lambda key: 0)
     async with serving() as caller:
         await create(caller)
         caller.backend.failures.append(failure)
