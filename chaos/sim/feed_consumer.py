@@ -16,7 +16,7 @@ from chaos.checkers import aggregates
 from chaos.checkers.observer import Observer
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from cluster.errors import StorageDamaged, UnknownSpace
+from cluster.errors import HistoryTrimmed, StorageDamaged, UnknownSpace
 from cluster.foundation.access import NODE_AUTHORITY
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import Principal
@@ -72,7 +72,9 @@ class FeedConsumer(Observer):
 
     def _answered(self, reply: Reply) -> None:
         if reply.failure is not None:
-            if reply.failure.reason != UnknownSpace.reason:
+            if reply.failure.reason == HistoryTrimmed.reason and self._may_have_missed_erasure:
+                self._start_over()
+            elif reply.failure.reason != UnknownSpace.reason:
                 raise Violation("feeds", f"a feed request was rejected: {reply.failure}")
             self.world.after(PAUSE_MS, "call", self._ask)  # a wiped node knows of no space; the next one does
             return
@@ -88,6 +90,16 @@ class FeedConsumer(Observer):
         elif chance < 2 * SAVED_SHARE:
             self._after, self._copy = self._saved[0], dict(self._saved[1])
         self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
+
+    @property
+    def _may_have_missed_erasure(self) -> bool:
+        """Whether the copy has not been told of an erasure. The feed cannot name that document once its key is purged."""
+        return any(self._copy.get(key) != 0 for key in self.world.live_pages.erased)
+
+    def _start_over(self) -> None:
+        """Discard the copy. The new one begins after the erasures, so the feed must not reject it."""
+        self._after = ""
+        self._copy = dict.fromkeys(self.world.live_pages.erased, 0)
 
     def _on_change(self, key: str, number: int) -> None:
         """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""

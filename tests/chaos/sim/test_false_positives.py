@@ -22,8 +22,10 @@ from chaos.sim.restoring import restore_archive
 from chaos.sim.store import ArchivePlan
 from chaos.sim.world import World
 from cluster.documents.deploy.bundle import code_hash
+from cluster.errors import HistoryTrimmed
 from cluster.foundation.access import Access
-from cluster.foundation.session.operations import Kind, Operation
+from cluster.foundation.session.failures import failure_of
+from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.snapshot.history import HistoryPuller
@@ -194,6 +196,18 @@ def test_a_survivor_with_a_log_gap_is_lost_only_once_it_has_a_base_after_the_gap
         converge(world)
         restore_archive(world)
         assert world.marks["archive_lines_begun"] == world.marks["archives_restored"] == 1
+
+
+@pytest.mark.parametrize("erased", [set(), {"gone"}])
+def test_a_feed_may_be_told_to_start_over_only_once_after_an_erasure(erased):
+    trimmed = Reply(1, failure=failure_of(HistoryTrimmed("start it over")))
+    with cluster(ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')) as world:
+        world.live_pages.erased |= erased
+        consumer = FeedConsumer(world)
+        for _ in erased:
+            consumer._answered(trimmed)
+        with pytest.raises(Violation, match="HISTORY_TRIMMED"):
+            consumer._answered(trimmed)
 
 
 def test_the_feed_consumer_is_admitted_by_a_secure_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
