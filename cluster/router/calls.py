@@ -48,7 +48,7 @@ def decode_message(message: type[RequestT], data: bytes) -> RequestT:
 
 def caller_of(identity: Identity, call: Call) -> Caller:
     """Authenticate the caller of a call. Propagates errors from `Identity.authenticate`."""
-    return identity.authenticate(call.peer(), call.metadata)
+    return identity.authenticate(call.peer(), call.credentials)
 
 
 def has_account(identity: Identity, caller: Caller) -> bool:

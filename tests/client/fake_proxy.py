@@ -68,8 +68,9 @@ class FakeProxy:
         async def forward(source: asyncio.StreamReader, back: asyncio.StreamWriter, sink: asyncio.StreamWriter) -> None:
             with closing(sink):
                 while True:
-                    high, low, kind, flags, stream = frames.HEAD.unpack(await source.readexactly(frames.HEAD_BYTES))
-                    payload = await source.readexactly(high << 8 | low)
+                    word, flags, stream = frames.HEAD.unpack(await source.readexactly(frames.HEAD_BYTES))
+                    length, kind = divmod(word, 256)
+                    payload = await source.readexactly(length)
                     if kind == frames.PING:
                         back.write(frames.frame(kind, frames.ACK, 0, payload))
                     elif (client, stream) in self._dropped:

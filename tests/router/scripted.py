@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from google.rpc import error_details_pb2, status_pb2
 
 from cluster.errors import ClusterError
+from cluster.foundation.http2.headers import CREDENTIALS
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.limits import Limits
 from cluster.router.port_state import PortState
@@ -86,6 +87,14 @@ class Call:
         self.reading.set()
         for request in requests:
             self.requests.put_nowait(request)
+
+    @property
+    def credentials(self):
+        return [(name, value) for name, value in self.metadata if name.encode() in CREDENTIALS]
+
+    @property
+    def headers(self):
+        return {name.encode(): value.encode() for name, value in reversed(self.metadata)}
 
     def peer(self):
         return PEER

@@ -192,6 +192,7 @@ class Deaf:
 
     def __init__(self, who: str, *frames: wire.SessionRequest) -> None:
         self.metadata = bearer(who)
+        self.headers: dict[bytes, bytes] = {}
         self.frames = list(frames)
         self.written: list[wire.SessionResponse] = []
 

@@ -5,6 +5,7 @@ read together, and sends all responses from one loop iteration in one write.
 
 frames.py          the frame encoding of RFC 9113
 limits.py          a named limit on each resource that a peer can consume
+compression.py     the HPACK decoder
 headers.py         decoding, caching and validation of header blocks
 endpoint.py        the sans-I/O state machine that both ends of a connection share
 server/            the server: listeners, calls and admission control

@@ -40,8 +40,8 @@ FRAME_SIZE_MAX: Final = 2**24 - 1
 HEADER_TABLE_DEFAULT: Final = 4_096
 STREAM_ID_MAX: Final = 2**31 - 1
 
-HEAD: Final = struct.Struct(">HBBBL")
-"""The frame header: the 24-bit length (as two fields), type, flags and stream ID."""
+HEAD: Final = struct.Struct(">LBL")
+"""The frame header: the 24-bit length and the type (as `length << 8 | type`), the flags and the stream ID."""
 HEAD_BYTES: Final = 9
 SETTING: Final = struct.Struct(">HL")
 
@@ -67,8 +67,7 @@ class ErrorCode(enum.IntEnum):
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     """Encode one frame."""
-    size = len(payload)
-    return HEAD.pack(size >> 8, size & 255, kind, flags, stream) + payload
+    return HEAD.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
 def settings(values: dict[int, int]) -> bytes:

@@ -14,7 +14,8 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from cluster.foundation.http2.headers import Header, ResponseHead, check_header, literal
+from cluster.foundation.http2.compression import Header
+from cluster.foundation.http2.headers import ResponseHead, check_header, literal
 from cluster.foundation.http2.status import Metadata, StatusCode
 
 PREFIX: Final = struct.Struct(">BL")
@@ -68,9 +69,10 @@ class CallFailed(Exception):
 def timeout_s(value: bytes) -> float:
     """Parse a `grpc-timeout` value into seconds. Raises CallFailed."""
     seconds = _SECONDS.get(value[-1:])
-    if seconds is None or not value[:-1].isdigit() or len(value) > 9:
+    digits = value[:-1]
+    if seconds is None or not digits.isdigit() or len(digits) > 8:
         raise CallFailed(StatusCode.INTERNAL, "grpc-timeout must be at most 8 digits followed by a unit")
-    return int(value[:-1]) * seconds
+    return int(digits) * seconds
 
 
 def metadata_of(headers: Iterable[Header]) -> Metadata:

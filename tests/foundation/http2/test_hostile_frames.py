@@ -228,7 +228,7 @@ def test_a_request_with_too_many_headers_is_refused_alone(flags: int) -> None:
     assert [(event.stream.id, event.stream.head.headers) for event in events] == [(3, ((b"x", b"y" * 1_000),))]
     client = hpack.Decoder()
     output = connection.take()
-    answer = output[output.index(frames.HEAD.pack(0, len(TOO_LARGE), frames.HEADERS, ALL, 1)) + frames.HEAD_BYTES :]
+    answer = output[output.index(frame(frames.HEADERS, ALL, 1, TOO_LARGE)) + frames.HEAD_BYTES :]
     assert dict(client.decode(answer[: len(TOO_LARGE)]))[":status"] == "431"
     assert not connection.over
 

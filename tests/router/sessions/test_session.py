@@ -489,7 +489,7 @@ async def test_the_write_timeout_is_extended_while_the_client_keeps_reading() ->
 
     class Context:
         unsent_bytes = property(lambda self: left.pop(0))
-        metadata = ()
+        headers = property(lambda self: {})
 
         def peer(self) -> str:
             return "ipv4:127.0.0.1:1"
@@ -513,7 +513,7 @@ async def test_a_client_that_does_not_read_the_first_frame_is_disconnected_after
         return frames.pop() if frames else await asyncio.Event().wait()
 
     context: Any = SimpleNamespace(peer=lambda: "ipv4:127.0.0.1:1", read=read, write=lambda frame: asyncio.Event().wait())
-    context.metadata = ()
+    context.headers = {}
     session = session_over(context, Limits(write_timeout_ms=50))
     with pytest.raises(Overloaded, match="stopped reading"):
         await asyncio.wait_for(session.run(), 60)

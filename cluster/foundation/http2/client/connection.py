@@ -22,7 +22,7 @@ LOOKS: Final = 5
 """How many times to check for a PING acknowledgement within the keepalive timeout."""
 FAREWELL_BYTES_MAX: Final = 200
 
-_AWAITED: Final = ResponseHead(0, ())
+_AWAITED: Final = ResponseHead((), None, None, 0)
 """A placeholder for response headers that have not arrived yet."""
 _HEAD = frames.HEAD
 _HTTP1: Final = b"HTTP/"
@@ -36,7 +36,7 @@ class ClientConnection(Endpoint[ResponseHead]):
     """
 
     def __init__(self, limits: Http2Limits, now_ms: float) -> None:
-        headers = HeaderDecoder(limits.header_list_bytes_max, response_head)
+        headers = HeaderDecoder(limits, response_head)
         super().__init__(limits, headers, {frames.ENABLE_PUSH: 0}, now_ms)
         self._output.insert(0, frames.PREFACE)
         self.leaving = False
@@ -79,13 +79,13 @@ class ClientConnection(Endpoint[ResponseHead]):
                 self._window_out -= size
                 pack = _HEAD.pack
                 self._output += (
-                    pack(len(block) >> 8, len(block) & 255, frames.HEADERS, frames.END_HEADERS, stream.id),
+                    pack(len(block) << 8 | frames.HEADERS, frames.END_HEADERS, stream.id),
                     block,
-                    pack(size >> 8, size & 255, frames.DATA, frames.END_STREAM, stream.id),
+                    pack(size << 8 | frames.DATA, frames.END_STREAM, stream.id),
                     data,
                 )
                 stream.last = b""
-                self._reset_ping_strikes()
+                self._has_sent = True
                 return stream
             self._begin(stream, block)
 
@@ -123,7 +123,7 @@ class ClientConnection(Endpoint[ResponseHead]):
     def _begin(self, stream: Stream[ResponseHead], block: bytes) -> None:
         self._number(stream)
         self._output.append(self._header_frames(stream, block, end_stream=False))
-        self._reset_ping_strikes()
+        self._has_sent = True
 
     @property
     def _last_of_peer(self) -> int:
@@ -203,9 +203,6 @@ class ClientConnection(Endpoint[ResponseHead]):
 
     def _on_block(self, number: int, block: bytes, ends: bool) -> None:
         """Handle a complete header block: the headers or trailers of a response."""
-        if len(block) > self._limits.header_block_bytes_max:
-            raise Failed(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too large")
-
         stream = self.streams.get(number)
         if stream is None:
             self._headers.decode(block)  # keeps the HPACK table in sync
@@ -213,7 +210,7 @@ class ClientConnection(Endpoint[ResponseHead]):
             return
 
         try:
-            head = self._headers.head(block)
+            head = self._headers.known.get(block) or self._headers.head(block)
         except Malformed:
             self._reset_by_rule(stream, ErrorCode.PROTOCOL_ERROR)
             return

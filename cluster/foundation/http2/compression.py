@@ -1,0 +1,163 @@
+"""The decoder for compressed header blocks (HPACK, RFC 7541).
+
+A call with a deadline has a block that was never seen before. Most of it is references to the table, which are resolved
+without a Python loop, as is the Huffman code. The tables come from `hpack`, whose decoder is the reference in the tests.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Callable
+from typing import Final
+
+from hpack.huffman_constants import REQUEST_CODES, REQUEST_CODES_LENGTH
+from hpack.table import HeaderTable
+
+from cluster.foundation.http2.frames import HEADER_TABLE_DEFAULT
+
+Header = tuple[bytes, bytes]
+
+HEADER_SIZE: Final = 32
+"""The overhead of one header in the size of the table, and of a header list (RFC 9113, section 6.5.2)."""
+STRINGS_REMEMBERED_MAX: Final = 256
+STRING_REMEMBERED_BYTES_MAX: Final = 4096
+"""Some clients never put a path or a token into the table, so recently decoded strings are cached."""
+
+_INDEXED: Final = 0x80
+_INSERTED: Final = 0x40
+_RESIZE: Final = 0x20
+"""The lowest first byte of each representation (section 6). Below them are the literals that leave the table alone."""
+_PREFIX_MASKS: Final = b"\x0f" * 32 + b"\x1f" * 32 + b"\x3f" * 64 + b"\x7f" * 128
+"""For each first byte, the bits in which its integer begins."""
+_SHORT_INDEXES: Final = re.compile(rb"[\x81-\xfe]+")
+_WITHOUT_TOP_BIT: Final = bytes(range(128)) * 2
+_FIRST_DYNAMIC: Final = 1 + len(HeaderTable.STATIC_TABLE)
+
+
+class Decompressor:
+    """The HPACK state of one direction of a connection. Blocks must be passed to it in the order received.
+
+    is_changed: whether the last block has modified the table, so that earlier blocks may decode differently.
+    """
+
+    __slots__ = ("_capacity", "_free", "_table", "is_changed")
+
+    def __init__(self) -> None:
+        self._table: list[Header] = [(b"", b""), *HeaderTable.STATIC_TABLE]
+        """The static and the dynamic table, by index. Index 0 is unused."""
+        self._capacity = HEADER_TABLE_DEFAULT
+        self._free = HEADER_TABLE_DEFAULT
+        self.is_changed = False
+
+    def decode(self, block: bytes) -> list[Header]:
+        """Decode a block. Raises ValueError. References are not copied, so the cost is bounded by the size of the block."""
+        table = self._table
+        headers: list[Header] = []
+        self.is_changed = False
+        at = 0
+        size = len(block)
+        try:
+            while at < size:
+                if run := _SHORT_INDEXES.match(block, at):
+                    headers += map(table.__getitem__, run[0].translate(_WITHOUT_TOP_BIT))
+                    at = run.end()
+                    continue
+
+                first = block[at]
+                mask = _PREFIX_MASKS[first]
+                number = first & mask
+                at += 1
+                if number == mask:
+                    number, at = _long_integer(block, at, mask)
+
+                if first >= _INDEXED:
+                    if not number:
+                        raise ValueError("0 is not an index")
+                    headers.append(table[number])
+                elif first >= _INSERTED or first < _RESIZE:
+                    if number:
+                        name = table[number][0]
+                    else:
+                        name, at = _string(block, at)
+                    value, at = _string(block, at)
+                    headers.append(header := (name, value))
+                    if first >= _INSERTED:
+                        table.insert(_FIRST_DYNAMIC, header)
+                        self._occupy(len(name) + len(value) + HEADER_SIZE)
+                elif headers or number > HEADER_TABLE_DEFAULT:
+                    raise ValueError("a table size update is too large, or follows a header")
+                else:
+                    shrinkage = self._capacity - number
+                    self._capacity = number
+                    self._occupy(shrinkage)
+        except IndexError:
+            raise ValueError("it is truncated, or refers to an entry that the table lacks") from None
+        return headers
+
+    def _occupy(self, size: int) -> None:
+        """Take space in the table, and evict the oldest entries until the rest fit (section 4.3)."""
+        free = self._free - size
+        while free < 0:
+            name, value = self._table.pop()
+            free += len(name) + len(value) + HEADER_SIZE
+        self._free = free
+        self.is_changed = True
+
+
+def _long_integer(block: bytes, at: int, number: int) -> tuple[int, int]:
+    """Return an integer that has filled its prefix, and the offset after it (section 5.1)."""
+    for shift in (0, 7, 14, 21, 28):
+        byte = block[at]
+        at += 1
+        number += (byte & 127) << shift
+        if byte < 128:
+            return number, at
+    raise ValueError("an integer is too long")
+
+
+def _string(block: bytes, at: int) -> tuple[bytes, int]:
+    """Return a string, and the offset after it (section 5.2)."""
+    first = block[at]
+    size = first & 127
+    at += 1
+    if size == 127:
+        size, at = _long_integer(block, at, size)
+    end = at + size
+    if end > len(block):
+        raise ValueError("a string is truncated")
+    if first < 128:
+        return block[at:end], end
+    if size > STRING_REMEMBERED_BYTES_MAX:
+        return _expand(block[at:end]), end
+    return _expand_cached(block[at:end]), end
+
+
+def _expand(coded: bytes) -> bytes:
+    """Decode a Huffman-coded string."""
+    split, symbol_of = _huffman_code()
+    bits = bin(int.from_bytes(b"\1" + coded))[3:]  # the first bit preserves leading zeros
+    try:
+        return b"".join(map(symbol_of, split(bits)))
+    except KeyError:
+        raise ValueError("a Huffman-coded string has an invalid end") from None
+
+
+_expand_cached: Final = functools.lru_cache(STRINGS_REMEMBERED_MAX)(_expand)
+
+
+@functools.cache
+def _huffman_code() -> tuple[Callable[[str], list[str]], Callable[[str], bytes]]:
+    """Return a function that splits bits into codes and a remainder, and one that looks up either. EOS has no symbol."""
+    codes = [f"{code:0{length}b}" for code, length in zip(REQUEST_CODES, REQUEST_CODES_LENGTH, strict=True)]
+    symbols = {codes[byte]: bytes((byte,)) for byte in range(256)}
+    paddings = {"1" * length: b"" for length in range(1, 8)}
+    return re.compile(_pattern_of(codes) + "|.+").findall, (symbols | paddings).__getitem__
+
+
+def _pattern_of(codes: list[str]) -> str:
+    """Return a regular expression, shaped like the code tree, that matches any code of a complete prefix code."""
+    if len(set(map(len, codes))) == 1:
+        return "." * len(codes[0])
+    zero, one = (_pattern_of([code[1:] for code in codes if code[0] == bit]) for bit in "01")
+    return f"(?:0{zero}|1{one})"
