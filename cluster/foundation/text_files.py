@@ -10,6 +10,7 @@ import codecs
 import json
 import re
 import tomllib
+from collections.abc import Callable
 from typing import Any, Final
 
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -46,11 +47,11 @@ def utf8_of(data: bytes) -> bytes:
     return text_of(data).encode()
 
 
-def json_of(content: bytes | str, **options: Any) -> Any:
-    """Parse JSON, with the options of `json.loads`. Raises ValueError, which never quotes the file, or RecursionError."""
+def json_of(content: bytes | str, decode: Callable[[str], Any] = json.loads) -> Any:
+    """Parse JSON. Raises ValueError, which never quotes the file, or RecursionError."""
     text = _decode_text(content)
     try:
-        return json.loads(text, **options)
+        return decode(text)
     except json.JSONDecodeError as error:
         before = text[: error.pos].rstrip()
         rest = text[error.pos :]

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final, TextIO
 
 from cluster.tools.transfer.rows import BAD_BYTES, Cell, Row, declared_name, fold_name
-from cluster.tools.transfer.text_input import UNDECODED, bad_input, lines_of
+from cluster.tools.transfer.text_input import bad_input, has_bad_bytes, lines_of
 
 DELIMITERS: Final = ",;\t|"
 TITLE_LINES_MAX: Final = 20
@@ -88,12 +88,12 @@ def csv_rows(text: TextIO, header: CsvHeader) -> Iterator[Row]:
             yield Row(number, [], f"invalid quoting, through line {header.last_line + reader.line_num}: {error}")
             continue
         raw = "".join(record)
-        stripped = [each.strip() for each in texts]
+        stripped = list(map(str.strip, texts))
         if not any(stripped) or stripped == columns:
             continue
         if len(texts) < needed or any(stripped[len(columns) :]):
             yield Row(number, [], f"the header has {needed} columns, but this row has {len(texts)}")
-        elif UNDECODED.search(raw):
+        elif has_bad_bytes(raw):
             yield Row(number, [], BAD_BYTES)
         else:
             cells = zip(columns, _cells(raw, texts, is_spaced=header.is_spaced), strict=False)

@@ -13,7 +13,7 @@ from typing import Any, Final, TextIO
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.text_files import json_of
 from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, fold_name
-from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, UNDECODED, bad_input, lines_of
+from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, bad_input, has_bad_bytes, lines_of
 
 _COMMENTS: Final = ("//", "#", "/*")
 _ARRAY_START: Final = re.compile(r"\[\s*(\{|\]?$)")
@@ -52,7 +52,7 @@ def _after_comments(line: str, following: Iterator[str]) -> str:
 def json_value(text: str) -> Any:
     """Parse JSON, keeping the digits of numbers. Raises ValueError, also for a repeated member, which would lose a value."""
     try:
-        return json_of(text, object_pairs_hook=_members, parse_float=_exact)
+        return json_of(text, _decode)
     except json.JSONDecodeError as error:
         raise ValueError(f"invalid JSON at character {error.pos + 1}: {error.msg}") from None
     except RecursionError:
@@ -75,9 +75,12 @@ def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return members
 
 
+_decode: Final = json.JSONDecoder(object_pairs_hook=_members, parse_float=_exact).decode
+
+
 def _row(line: int, source: str, key: str | None = None) -> Row:
     try:
-        if UNDECODED.search(source):
+        if has_bad_bytes(source):
             raise ValueError(BAD_BYTES)
         if not isinstance(value := json_value(source), dict):
             raise ValueError("expected a JSON object")

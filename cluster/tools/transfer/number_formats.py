@@ -25,6 +25,8 @@ _TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | str.mak
 
 def currency_of(text: str) -> str:
     """Return the currency symbols in a cell."""
+    if text.isascii():
+        return "$" * text.count("$")
     return "".join(each for each in text if unicodedata.category(each) == "Sc")
 
 
@@ -35,6 +37,8 @@ def may_be_rounded(text: str) -> bool:
 
 def number(text: str, separator: Convention, sample: str) -> Decimal:
     """Read a number with all its digits. See `Convention.choose` for the other arguments. Raises ValueError."""
+    if text.isascii() and text.isdecimal():  # it has no separator, and so one reading
+        return Decimal(text)
     plain = text.translate(_TO_ASCII)
     if len(symbol := currency_of(plain)) == 1:
         before, after = map(str.strip, plain.split(symbol))

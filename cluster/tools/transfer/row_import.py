@@ -41,7 +41,7 @@ from cluster.tools.transfer.literals import unwrap_scalar
 from cluster.tools.transfer.nulls import Nulls
 from cluster.tools.transfer.rows import KEY, NESTED, Cell, Columns, Row, declared_name, fold_name
 from cluster.tools.transfer.text_input import bad_input
-from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter, accepts
+from cluster.tools.transfer.values import INVALID, Omitted, ValueConverter, accepts, follows_conventions
 
 _ROUNDED: Final = re.compile(r"\d[.,]\d+E\+\d+")
 _TOTALS: Final = ("total", "totals", "subtotal", "grand total", "sum")
@@ -86,7 +86,10 @@ async def import_rows(admin: Admin, space: str, text: TextIO, options: RowOption
                 break
 
     def class_of(key: str) -> _Class:
-        return next((each for plan, each in versions if plan.includes(space, key)), versions[-1][1])
+        for plan, each in versions[:-1]:
+            if plan.includes(space, key):
+                return each
+        return versions[-1][1]
 
     if options.dry_run and any(each.may_need_verdicts for _, each in versions):
         report.on_note("a dry run cannot consult other documents' policies, so the constructor may still refuse rows")
@@ -123,6 +126,8 @@ class _Source:
         self._note = note
         self.header: CsvHeader | None = None
         self.rows: Callable[[], Iterator[Row]]
+        self._count: int | None = None
+        """The number of rows, if the file needs no first pass."""
 
         declared = {name for each in classes for name in each.targets}
         ignored = options.ignored
@@ -130,7 +135,9 @@ class _Source:
         present: Collection[str]
         if layout := json_layout(text, options.key):
             self.rows = partial(layout, text)
-            present = _occurring(self.rows(), {*declared, options.key, *ignored, *mapped})
+            present, count = _survey(self.rows(), {*declared, options.key, *ignored, *mapped})
+            if not follows_conventions(target.type for each in classes for target in each.targets.values()):
+                self._count = count
         else:
             self.header = header = csv_header(text, options.key, {*declared, *mapped})
             self.rows = partial(csv_rows, text, header)
@@ -189,6 +196,8 @@ class _Source:
 
     def settle_conventions(self, class_of: Callable[[str], _Class]) -> int:
         """Make the first pass, which ignores invalid rows and values. Return the number of rows."""
+        if self._count is not None:
+            return self._count
         count = 0
         for row in self.rows():
             count += 1
@@ -247,16 +256,19 @@ def _check_mapped(options: RowOptions, present: Collection[str], declared: Colle
             raise bad_input(f"--map: {name!r} is not a name that the class takes ({', '.join(sorted(declared)) or 'none'})")
 
 
-def _occurring(rows: Iterator[Row], names: set[str]) -> set[str]:
-    """Return the members of a JSON file's rows that match one of the names."""
+def _survey(rows: Iterator[Row], names: set[str]) -> tuple[set[str], int]:
+    """Return the members of a JSON file's rows that match one of the names, and the number of rows."""
     wanted = set(map(fold_name, names))
     found: set[str] = set()
+    count = 0
     for row in rows:
+        count += 1
         members = dict(row.values)
         if isinstance(nested := members.get(NESTED), dict):
             members |= nested
-        found.update(each for each in members if fold_name(each) in wanted)
-    return found
+        if not members.keys() <= found:
+            found.update(each for each in members if fold_name(each) in wanted)
+    return found, count
 
 
 class _SeenKeys:

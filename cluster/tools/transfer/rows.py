@@ -63,19 +63,24 @@ class Columns:
         self._ignored = tuple(ignored)
         self._mapped = mapped
         self._present = present
+        self._required = {name for name, is_required in declared.items() if is_required}
         self.target = lru_cache(maxsize=1024)(self._target)
+        self._is_key = lru_cache(maxsize=1024)(self._matches_key)
+        self._is_ignored = lru_cache(maxsize=1024)(self._matches_ignored)
 
     def key_of(self, values: list[tuple[str, Any]]) -> Any:
         """Return the value in the key column, or None."""
-        found = [(name, value) for name, value in self._flatten(values) if self._is_key(name)]
-        return min(found, key=lambda each: each[0] != self._key)[1] if found else None
+        flattened = self._flatten(values)
+        for name, value in flattened:
+            if name == self._key:
+                return value
+        return next((value for name, value in flattened if self._is_key(name)), None)
 
     def match(self, values: list[tuple[str, Any]]) -> dict[str, Any]:
         """Return a row's values by declared name. Raises InvalidPayload, or KeyError with an unknown column."""
         flattened = self._flatten(values)
         matched: dict[str, Any] = {}
         envelope = {}
-        key = self.key_of(values)
 
         for index, (column, value) in enumerate(flattened):
             name = self.target(column)
@@ -85,19 +90,20 @@ class Columns:
                 if name in matched:
                     raise InvalidPayload(f"{name} is given twice")
                 matched[name] = value
-            elif not ((self._is_key(column) and value == key) or self._is_ignored(column)):
+            elif not ((self._is_key(column) and value == self.key_of(values)) or self._is_ignored(column)):
                 raise KeyError(column)
 
         for name, value in envelope.items():
             if name is not None and (self._declared[name] or self.key_fills_field or KEY in self._mapped):
                 matched.setdefault(name, value)
 
-        if missing := [name for name, is_required in self._declared.items() if is_required and name not in matched]:
+        if not matched.keys() >= self._required:
+            missing = [name for name in self._declared if name in self._required and name not in matched]
             raise InvalidPayload(f"a value is required for {', '.join(missing)}")
         return matched
 
     def _flatten(self, values: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
-        nested = next((value for name, value in values if name == NESTED), None)
+        nested = dict(values).get(NESTED)
         if NESTED in self._declared or not isinstance(nested, dict):
             return values
         return [*(each for each in values if each[0] != NESTED), *nested.items()]
@@ -111,12 +117,12 @@ class Columns:
         is_displaced = column == self._key and (name in self._mapped.values() or (name != column and name in self._present))
         return None if is_displaced or self._is_ignored(column) else name
 
-    def _is_key(self, column: str) -> bool:
+    def _matches_key(self, column: str) -> bool:
         if self._key in self._present and column in self._declared:
             return column == self._key
         return fold_name(column) == fold_name(self._key)
 
-    def _is_ignored(self, column: str) -> bool:
+    def _matches_ignored(self, column: str) -> bool:
         is_declared = declared_name(column, self._declared) is not None
         return any(
             column == each or (fold_name(column) == fold_name(each) and not (is_declared and each in self._present))

@@ -20,8 +20,8 @@ from cluster.foundation.command_errors import WrongUsage
 LINE_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 """Enough for the largest document, even if JSON escapes all of its characters."""
 BLOCK_BYTES: Final = 64 * 1024
-UNDECODED: Final = re.compile("[\udc80-\udcff]")
 
+_UNDECODED: Final = re.compile("[\udc80-\udcff]")
 _DECODED: Final = re.compile("[^\x00-\x7f\udc80-\udcff]")
 _MARKS: Final = {
     codecs.BOM_UTF32_LE: "utf-32",  # it starts with the mark of UTF-16
@@ -37,6 +37,11 @@ _BINARY: Final = (b"PK\x03\x04", b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xd0\xcf\x1
 def bad_input(what: str, next_step: str = "") -> WrongUsage:
     """Return the failure for a file that cannot be imported at all."""
     return WrongUsage(what, state="nothing changed", next_step=next_step, reason="INVALID_FILE")
+
+
+def has_bad_bytes(text: str) -> bool:
+    """Return whether a part of a file has bytes that are invalid in its encoding."""
+    return not text.isascii() and _UNDECODED.search(text) is not None
 
 
 @contextmanager
@@ -79,7 +84,7 @@ def _is_utf8(file: BinaryIO) -> bool:
     balance = 0
     for block in codecs.iterdecode(iter(lambda: file.read(BLOCK_BYTES), b""), "utf-8", "surrogateescape"):
         if not block.isascii():
-            balance += len(_DECODED.findall(block)) - len(UNDECODED.findall(block))
+            balance += len(_DECODED.findall(block)) - len(_UNDECODED.findall(block))
     return balance >= 0
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import enum
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -18,6 +19,7 @@ from cluster.documents.state.json_coercion import item_type, read
 from cluster.documents.state.types import MembersType, StateType, prefix_error
 from cluster.documents.state.values.blob import BlobType
 from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.nested_types import types_within
 from cluster.documents.state.values.scalars import (
     JSON_INT_MAX,
     BoolType,
@@ -141,8 +143,10 @@ class ValueConverter:
             value = unwrap_scalar(value)
 
         match kind, value:
-            case _, bool() | None:
+            case (StrType(), str()) | (_, bool() | None):
                 return value
+            case IntType() | TallyType(), int():
+                return str(value) if abs(value) > JSON_INT_MAX else value
             case _, dict():
                 return self._members(kind, value)
             case _, list():
@@ -163,8 +167,6 @@ class ValueConverter:
             case BoolType(), 0 | 1:
                 return bool(value)
             case DecimalType(), int() | Decimal():
-                return str(value)
-            case IntType() | TallyType(), int() if abs(value) > JSON_INT_MAX:
                 return str(value)
             case IntType() | TallyType(), Decimal() if value != value.to_integral_value():
                 raise ValueError(f"expected an integer, got {str(value)[:40]}")
@@ -189,6 +191,11 @@ class ValueConverter:
             return self._json(kind, value)
         except (TypeError, ValueError) as error:
             raise prefix_error(error, where) from None
+
+
+def follows_conventions(kinds: Iterable[StateType]) -> bool:
+    """Whether the conventions of a JSON file can affect values of these types."""
+    return any(isinstance(each, DatetimeType | DateType) for each in types_within(kinds))
 
 
 def accepts(kind: StateType, value: Any) -> bool:
