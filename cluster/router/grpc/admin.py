@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cache, partial
 from typing import Any, Final
 
 from google.protobuf.descriptor import EnumDescriptor, MethodDescriptor
@@ -111,17 +112,33 @@ def to_dict(message: Message) -> dict[str, Any]:
     The recursion ends because admin.proto has no recursive types.
     """
     fields: dict[str, Any] = {}
-    for field in message.DESCRIPTOR.fields:
-        value = getattr(message, field.name)
-        if field.message_type is not None and field.message_type.GetOptions().map_entry:
-            fields[field.name] = dict(value)
-        elif field.is_repeated:
-            fields[field.name] = [_to_value(field, item) for item in value]
-        elif field.has_presence and not message.HasField(field.name):
-            fields[field.name] = None
+    for name, has_presence, convert in _fields_of(message.DESCRIPTOR):
+        if has_presence and not message.HasField(name):
+            fields[name] = None
+        elif convert is None:
+            fields[name] = getattr(message, name)
         else:
-            fields[field.name] = _to_value(field, value)
+            fields[name] = convert(getattr(message, name))
     return fields
+
+
+@cache
+def _fields_of(message: Any) -> list[tuple[str, bool, Callable[[Any], Any] | None]]:
+    """Return each field of a message type: its name, whether it can be unset, and its conversion if it needs one."""
+    return [(field.name, field.has_presence, _conversion_of(field)) for field in message.fields]
+
+
+def _conversion_of(field: Any) -> Callable[[Any], Any] | None:
+    convert: Callable[[Any], Any]
+    if field.message_type is not None:
+        if field.message_type.GetOptions().map_entry:
+            return lambda entries: dict(entries) if entries else {}  # `dict` is slow even for an empty one
+        convert = to_dict
+    elif field.enum_type is not None:
+        convert = partial(_enum_name, field.enum_type)
+    else:
+        return list if field.is_repeated else None
+    return (lambda items: list(map(convert, items))) if field.is_repeated else convert
 
 
 def from_dict(message: type[Message], fields: dict[str, Any]) -> Message:
@@ -138,14 +155,6 @@ async def _from_large_dict(message: type[Message], fields: dict[str, Any]) -> Me
             found.MergeFrom(from_dict(message, {name: rows[start : start + PIECE]}))
             await asyncio.sleep(0)
     return found
-
-
-def _to_value(field: Any, value: Any) -> Any:
-    if field.message_type is not None:
-        return to_dict(value)
-    if field.enum_type is not None:
-        return _enum_name(field.enum_type, value)
-    return value
 
 
 def _enum_name(enum: EnumDescriptor, number: int) -> str:

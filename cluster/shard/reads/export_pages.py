@@ -16,9 +16,11 @@ from typing import Final
 
 from msgspec import Struct
 
+from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId
 from cluster.shard.apply.imports import DELETED, RETIRED
+from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.entries import CommandKind, decode_row
 from cluster.shard.model.epochs import epoch_after
@@ -35,6 +37,10 @@ PAGE_BYTES: Final = 512 * 1024
 """The size of a page's states, which the last one may exceed. A full page takes a few milliseconds."""
 PAGE_PACKS: Final = 8
 """The number of archive packs that a page may refer to, which bounds the size of its cold documents."""
+PAGE_STATUSES: Final = 64
+"""The number of full statuses in one request. That of an existing document takes two scans of its history."""
+
+_keys_in: Final = of_json(list[str], InvalidRequest, "invalid list of keys")
 
 
 class ExportedDocument(Struct, omit_defaults=True):
@@ -118,9 +124,20 @@ def read_statuses(cache: DocumentCache, operation: Operation) -> StatusPage:
 
 
 def read_status(cache: DocumentCache, history: HistoryStore, operation: Operation) -> StatusPage:
-    """Return the full status of the key that an operation names."""
+    """Return the full status of the key that an operation names, and then of its further keys that are quick to serve."""
+    space = operation.space
     ((key, body),), _ = _requested_rows(cache, operation)
-    return StatusPage([full_status_of(cache, history, DocumentId(operation.space, key), body)])
+    statuses = [full_status_of(cache, history, DocumentId(space, key), body)]
+    size = len(body)
+    for key in _keys_in(operation.more_keys or b"[]")[:PAGE_STATUSES]:
+        if size >= PAGE_BYTES:
+            break
+        document = DocumentId(space, key)
+        if cache.owns(space, key) and document not in cache.unready.held:
+            body = cache.read_checkpoint(document) or b""
+            statuses.append(full_status_of(cache, history, document, body))
+            size += len(body)
+    return StatusPage(statuses)
 
 
 def _requested_rows(cache: DocumentCache, operation: Operation) -> tuple[list[tuple[str, bytes]], bool]:

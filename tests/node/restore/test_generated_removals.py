@@ -12,7 +12,7 @@ import pytest
 
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind
-from cluster.node.admin.spaces.removals import status_in
+from cluster.node.admin.spaces.removals import statuses_in
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.reads.export_pages import Status
@@ -148,7 +148,7 @@ def erased_among(world, keys):
     for each in requests:
         each.wants_status = 1
     client.submit_all(*requests)
-    return {each.key for each in requests if status_in(client.reply_to(each.id).payload).status is Status.ERASED}
+    return {each.key for each in requests if statuses_in(client.reply_to(each.id).payload)[0].status is Status.ERASED}
 
 
 @pytest.mark.parametrize("seed", share(range(first_seed(), first_seed() + SEEDS_IN_FULL), SEEDS_IN_CI))

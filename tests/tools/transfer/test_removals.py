@@ -24,6 +24,7 @@ from cluster.node.admin.spaces import removals
 from cluster.shard.model import purge_summary
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE
 from cluster.shard.proposals.alarms import Alarms
+from cluster.shard.reads import export_pages
 from cluster.simulate.node import SimulatedNode
 from cluster.tools.transfer.calls import Consents, Report
 from cluster.tools.transfer.export_file import verify
@@ -488,3 +489,31 @@ async def test_an_imported_document_serves_nobody_until_its_overdue_alarms_have_
     assert (await club.take(export, "copy")).transferred == 1
     assert [each.id for each in replies if each.failure is None] == [1]
     assert (club.admitted(DocumentId("copy", "a")), club.exists(DocumentId("copy", "a"))) == (set(), True)
+
+
+@pytest.mark.parametrize(
+    ("page_bytes", "held", "requests"), [(1 << 20, "", 1), (1, "", 5), (1 << 20, "d", 2), (1 << 20, "a", 5)]
+)
+async def test_the_keys_of_an_import_share_a_request_but_not_their_fate(club, page_bytes, held, requests, monkeypatch):
+    for key, how in ("b", "deleted"), ("c", "erased"):
+        club.call(Kind.CREATE, target=DocumentId("club", key))
+        club.remove(how, DocumentId("club", key))
+    club.restart()
+    monkeypatch.setattr(export_pages, "PAGE_BYTES", page_bytes)
+    read_status = export_pages.read_status
+    asked = []
+
+    def hold_and_read(cache, history, operation):
+        asked.append(operation.key)
+        with monkeypatch.context() as patch:
+            patch.setattr(cache.unready, "held", {("club", held): None})
+            return read_status(cache, history, operation)
+
+    monkeypatch.setattr(export_pages, "read_status", hold_and_read)
+    answer = await club.admin("ImportDocuments", space="club", documents=[{"key": key, "arguments": b"{}"} for key in "abcde"])
+    found = {
+        key: "retry" if each.retryable else each.existed or each.reason
+        for key, each in zip("abcde", answer.results, strict=True)
+    }
+    expected = {"a": True, "b": ConsentRequired.reason, "c": ConsentRequired.reason, "d": "", "e": ""}
+    assert (found, len(asked)) == (expected | dict.fromkeys(held, "retry"), requests)

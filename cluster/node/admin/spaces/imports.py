@@ -7,6 +7,7 @@ one that needs consent does not hold up the others.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -37,8 +38,8 @@ from cluster.node.admin.spaces.removals import (
     creation_effects,
     may_consult,
     origin_effects,
-    status_in,
     status_request,
+    statuses_in,
     wall_ms,
 )
 from cluster.node.admin.spaces.transfer import fetch_code_hashes
@@ -48,12 +49,13 @@ from cluster.shard.apply.imports import TOMBSTONES, ImportOrder
 from cluster.shard.model.entries import RULES, importer_of
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.model.usage import ACCOUNTS
-from cluster.shard.reads.export_pages import KeyStatus, Status, digest_of
+from cluster.shard.reads.export_pages import PAGE_STATUSES, KeyStatus, Status, digest_of
 
 DOCUMENTS_MAX: Final = 512
 """The maximum number of documents in one call."""
 
 _LATE: Final = failure_of(Unavailable("the shard's leader did not respond in time"))
+_Statuses = dict[str, KeyStatus | Failure]
 
 
 def _check_importable(space: str) -> None:
@@ -82,17 +84,21 @@ async def import_documents(context: AdminContext, request: Row, principal: str) 
         origins = await _ask_statuses(context, source_space, keys, principal)
 
     results: dict[int, Row] = {}
-    for operation, document, own, origin in zip(operations, documents, statuses, origins, strict=True):
-        if (failure := own.failure or origin.failure) is not None:
-            results[operation.id] = _failed(failure)
-        elif result := await _prepare(context, operation, document, status_in(own.payload), status_in(origin.payload)):
+    for operation, document in zip(operations, documents, strict=True):
+        own = statuses[operation.key]
+        origin = origins[operation.key]
+        if isinstance(own, Failure):
+            results[operation.id] = _failed(own)
+        elif isinstance(origin, Failure):
+            results[operation.id] = _failed(origin)
+        elif result := await _prepare(context, operation, document, own, origin):
             results[operation.id] = result
         elif is_preview and not (operation.dry_run and _knows_dry_runs(context)):
             results[operation.id] = {"existed": bool(operation.dry_run)}
 
     remaining = [each for each in operations if each.id not in results]
     for operation, reply in zip(remaining, await _ask_all(context, remaining), strict=True):
-        results[operation.id] = _result(operation, reply, status_in(statuses[operation.id - 1].payload))
+        results[operation.id] = _result(operation, reply, statuses[operation.key])
     erased = {} if is_preview else request.get("erased", {})
     await store_markers(context, space, erased)
     return {"results": [results[each.id] for each in operations], "principal": principal, "erased_stored": bool(erased)}
@@ -109,10 +115,33 @@ async def _ask_all(context: AdminContext, operations: list[Operation]) -> list[R
     return [replies.get(each.id) or Reply(each.id, failure=_LATE) for each in operations]
 
 
-async def _ask_statuses(context: AdminContext, space: str, keys: Sequence[str], principal: str) -> list[Reply]:
+async def _ask_statuses(context: AdminContext, space: str, keys: Sequence[str], principal: str) -> _Statuses:
+    """Ask for the keys of each shard together, and then separately for those that a leader has omitted."""
     if context.core.metadata.find_space(space) is None:  # the import that is previewed would create it
-        return [Reply(at) for at, _ in enumerate(keys, 1)]
-    return await _ask_all(context, [status_request(at, DocumentId(space, key), principal) for at, key in enumerate(keys, 1)])
+        return dict.fromkeys(keys, KeyStatus(""))
+    by_shard = defaultdict(list)
+    shard_of = context.core.routing.shard_of
+    for key in keys:
+        by_shard[shard_of(space, key)].append(key)
+    groups = [each[at : at + PAGE_STATUSES] for each in by_shard.values() for at in range(0, len(each), PAGE_STATUSES)]
+    found = await _ask_groups(context, space, groups, principal)
+    return found | await _ask_groups(context, space, [[key] for key in keys if key not in found], principal)
+
+
+async def _ask_groups(context: AdminContext, space: str, groups: list[list[str]], principal: str) -> _Statuses:
+    """Send one request for each group of keys. The result has at least the first key of each."""
+    requests = [status_request(at, DocumentId(space, key), principal, more) for at, (key, *more) in enumerate(groups, 1)]
+    found: _Statuses = {}
+    for group, reply in zip(groups, await _ask_all(context, requests), strict=True):
+        if reply.failure is _LATE:
+            found |= dict.fromkeys(group, _LATE)
+        elif reply.failure is not None:
+            found[group[0]] = reply.failure
+        else:
+            first, *others = statuses_in(reply.payload)
+            found[group[0]] = first
+            found |= {each.key: each for each in others}
+    return found
 
 
 async def _prepare(
@@ -176,10 +205,11 @@ def _operation(number: int, space: str, document: Row, principal: str) -> Operat
     return Operation(number, Kind.IMPORT, space, key, principal, payload=msgspec.json.encode(order))
 
 
-def _result(operation: Operation, reply: Reply, status: KeyStatus) -> Row:
+def _result(operation: Operation, reply: Reply, status: KeyStatus | Failure) -> Row:
     if (failure := reply.failure) is None:
         return {}
-    if failure.reason == DocumentExists.reason and operation.kind == Kind.CREATE and status.status is not Status.UNKNOWN:
+    is_known = isinstance(status, KeyStatus) and status.status is not Status.UNKNOWN
+    if failure.reason == DocumentExists.reason and operation.kind == Kind.CREATE and is_known:
         return _failed(failure) | {"retryable": True}  # it was created just now, so the next attempt compares the arguments
     if failure.reason == DocumentExists.reason and (operation.kind == Kind.CREATE or "same" in failure.details):
         return {"existed": True}

@@ -6,7 +6,10 @@ missing document may therefore have been erased.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
+
+import msgspec
 
 from cluster.errors import Unavailable
 from cluster.foundation.consent import Effect, EffectKind
@@ -24,23 +27,25 @@ _ERASED: Final = Effect(EffectKind.ERASED, "an erased document comes back")
 _MAYBE_ERASED: Final = Effect(EffectKind.ERASED, "the document may have been erased, because the space has purged keys")
 
 
-def status_request(number: int, document: DocumentId, principal: str) -> Operation:
-    """Build the operation that asks for the status of a key."""
+def status_request(number: int, document: DocumentId, principal: str, more_keys: Sequence[str] = ()) -> Operation:
+    """Build the operation that asks for the status of a key, and of further keys of its shard."""
     operation = Operation(number, Kind.EXPORT, *document, principal)
     operation.wants_status = 1
+    if more_keys:
+        operation.more_keys = msgspec.json.encode(more_keys)
     return operation
 
 
-def status_in(payload: Payload) -> KeyStatus:
-    """Return the status in the reply to a `status_request`. That of an empty reply is unknown."""
+def statuses_in(payload: Payload) -> list[KeyStatus]:
+    """Return the statuses in the reply to a `status_request`. The first is that of its document, and may be unknown."""
     statuses = status_page_of(payload).documents if payload else []
-    return next(iter(statuses), KeyStatus(""))
+    return statuses or [KeyStatus("")]
 
 
 async def fetch_status(context: AdminContext, document: DocumentId, principal: str) -> KeyStatus:
     """Return the status of a key from its shard's leader. Raises ClusterError."""
     reply = await send_until_answered(context.ask, status_request(1, document, principal), keyed=False)
-    return status_in(reply.payload)
+    return statuses_in(reply.payload)[0]
 
 
 def wall_ms(context: AdminContext) -> int:
