@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Callable
-from typing import Final
+from binascii import hexlify
+from itertools import accumulate
+from operator import getitem
+from typing import Any, Final
 
-from hpack.huffman_constants import REQUEST_CODES, REQUEST_CODES_LENGTH
+from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
 from hpack.table import HeaderTable
 
 from cluster.foundation.http2.frames import HEADER_TABLE_DEFAULT
@@ -30,9 +32,16 @@ _RESIZE: Final = 0x20
 """The lowest first byte of each representation (section 6). Below them are the literals that leave the table alone."""
 _PREFIX_MASKS: Final = b"\x0f" * 32 + b"\x1f" * 32 + b"\x3f" * 64 + b"\x7f" * 128
 """For each first byte, the bits in which its integer begins."""
-_SHORT_INDEXES: Final = re.compile(rb"[\x81-\xfe]+")
+_match_short_indexes: Final = re.compile(rb"[\x81-\xfe]+").match
 _WITHOUT_TOP_BIT: Final = bytes(range(128)) * 2
 _FIRST_DYNAMIC: Final = 1 + len(HeaderTable.STATIC_TABLE)
+
+_State = list[Any]
+"""A state of the Huffman automaton: the next state for each nibble, then the output for each nibble, then that for the end of
+the string. An output of None is an error.
+"""
+_NEXT_SLOTS: Final = bytes.maketrans(b"0123456789abcdef", bytes(range(16)))
+_OUTPUT_SLOTS: Final = bytes.maketrans(b"0123456789abcdef.", bytes(range(16, 33)))
 
 
 class Decompressor:
@@ -59,12 +68,12 @@ class Decompressor:
         size = len(block)
         try:
             while at < size:
-                if run := _SHORT_INDEXES.match(block, at):
+                first = block[at]
+                if first > _INDEXED and (run := _match_short_indexes(block, at)):
                     headers += map(table.__getitem__, run[0].translate(_WITHOUT_TOP_BIT))
                     at = run.end()
                     continue
 
-                first = block[at]
                 mask = _PREFIX_MASKS[first]
                 number = first & mask
                 at += 1
@@ -135,11 +144,11 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
 
 def _expand(coded: bytes) -> bytes:
     """Decode a Huffman-coded string."""
-    split, symbol_of = _huffman_code()
-    bits = bin(int.from_bytes(b"\1" + coded))[3:]  # the first bit preserves leading zeros
+    nibbles = hexlify(coded)
+    states = accumulate(nibbles.translate(_NEXT_SLOTS), getitem, initial=_huffman_start())
     try:
-        return b"".join(map(symbol_of, split(bits)))
-    except KeyError:
+        return b"".join(map(getitem, states, (nibbles + b".").translate(_OUTPUT_SLOTS)))
+    except TypeError:
         raise ValueError("a Huffman-coded string has an invalid end") from None
 
 
@@ -147,17 +156,14 @@ _expand_cached: Final = functools.lru_cache(STRINGS_REMEMBERED_MAX)(_expand)
 
 
 @functools.cache
-def _huffman_code() -> tuple[Callable[[str], list[str]], Callable[[str], bytes]]:
-    """Return a function that splits bits into codes and a remainder, and one that looks up either. EOS has no symbol."""
-    codes = [f"{code:0{length}b}" for code, length in zip(REQUEST_CODES, REQUEST_CODES_LENGTH, strict=True)]
-    symbols = {codes[byte]: bytes((byte,)) for byte in range(256)}
-    paddings = {"1" * length: b"" for length in range(1, 8)}
-    return re.compile(_pattern_of(codes) + "|.+").findall, (symbols | paddings).__getitem__
-
-
-def _pattern_of(codes: list[str]) -> str:
-    """Return a regular expression, shaped like the code tree, that matches any code of a complete prefix code."""
-    if len(set(map(len, codes))) == 1:
-        return "." * len(codes[0])
-    zero, one = (_pattern_of([code[1:] for code in codes if code[0] == bit]) for bit in "01")
-    return f"(?:0{zero}|1{one})"
+def _huffman_start() -> _State:
+    """Link the states of the automaton, and return the first."""
+    states: list[_State] = [[None] * 33 for _ in range(len(HUFFMAN_TABLE) // 16)]
+    for row, (target, flags, symbol) in enumerate(HUFFMAN_TABLE):
+        source, nibble = divmod(row, 16)
+        states[source][nibble] = states[target]
+        if not flags & HUFFMAN_FAIL:
+            states[source][16 + nibble] = bytes((symbol,)) if flags & HUFFMAN_EMIT_SYMBOL else b""
+        if flags & HUFFMAN_COMPLETE:
+            states[target][32] = b""
+    return states[0]

@@ -33,8 +33,25 @@ def whole_bytes_max(fields_max: int) -> int:
     return 2 * PARSED_BYTES_MAX // (FIELD_BYTES * (fields_max + 2))
 
 
+def parse_request(message_class: Any, name: str, data: bytes, whole_bytes_max: int) -> Any:
+    """Return a request, as a message or a LargeMessage. Raises InvalidRequest, or InvalidPayload for an unknown field."""
+    if len(data) <= whole_bytes_max:
+        return _parse_whole(message_class, name, data)
+    return RequestParser(name, data, whole_bytes_max).split(message_class, array("I", (0, len(data))), 0)
+
+
+def _parse_whole(message_class: Any, request_name: str, data: bytes) -> Any:
+    message = decode_message(message_class, data)
+    size = message.ByteSize()
+    message.DiscardUnknownFields()
+    if message.ByteSize() != size:  # ignoring the field would run the handler with its default
+        why = "has a field that the deployed code lacks, or has with another type: regenerate the .proto file"
+        raise InvalidPayload(f"{request_name} {why}", parameters="other")
+    return message
+
+
 class RequestParser:
-    """The parser of one request. Its methods raise InvalidRequest, or InvalidPayload for an unknown field."""
+    """The parser of one large request. Its methods raise like `parse_request`."""
 
     __slots__ = ("_data", "_name", "_whole_bytes_max")
 
@@ -43,31 +60,16 @@ class RequestParser:
         self._data = data
         self._whole_bytes_max = whole_bytes_max
 
-    def parse(self, message_class: Any) -> Any:
-        """Return the request, as a message or a LargeMessage."""
-        if len(self._data) <= self._whole_bytes_max:
-            return self._parse_whole(message_class, self._data)
-        return self._split(message_class, array("I", (0, len(self._data))), 0)
-
     def parse_nested(self, message_class: Any, bounds: array[int], depth: int) -> Any:
         """Return a nested message. bounds: the start and end of each of its occurrences, which protobuf merges."""
         if sum(bounds[1::2]) - sum(bounds[::2]) > self._whole_bytes_max and _has_messages(message_class.DESCRIPTOR):
-            return self._split(message_class, bounds, depth)
+            return self.split(message_class, bounds, depth)
         data = bytearray()
         for start, end in _pairs(bounds):
             data += self._data[start:end]
-        return self._parse_whole(message_class, bytes(data))
+        return _parse_whole(message_class, self._name, bytes(data))
 
-    def _parse_whole(self, message_class: Any, data: bytes) -> Any:
-        message = decode_message(message_class, data)
-        size = message.ByteSize()
-        message.DiscardUnknownFields()
-        if message.ByteSize() != size:  # ignoring the field would run the handler with its default
-            why = "has a field that the deployed code lacks, or has with another type: regenerate the .proto file"
-            raise InvalidPayload(f"{self._name} {why}", parameters="other")
-        return message
-
-    def _split(self, message_class: Any, bounds: array[int], depth: int) -> LargeMessage:
+    def split(self, message_class: Any, bounds: array[int], depth: int) -> LargeMessage:
         """Parse a message's scalars, and only locate its nested messages."""
         if depth > DEPTH_MAX:
             raise self._undecodable()
@@ -82,7 +84,7 @@ class RequestParser:
                 else:
                     scalars += self._data[position:after]
                 position = after
-        return LargeMessage(self, self._parse_whole(message_class, bytes(scalars)), nested, depth)
+        return LargeMessage(self, _parse_whole(message_class, self._name, bytes(scalars)), nested, depth)
 
     def _field_at(self, position: int, end: int) -> tuple[int, int, int]:
         """Return the tag of a field, and the bounds of its value."""

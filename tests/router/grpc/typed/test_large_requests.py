@@ -7,7 +7,7 @@ from google.protobuf.struct_pb2 import Value
 
 from cluster.errors import InvalidPayload, InvalidRequest
 from cluster.router.grpc.typed import translator
-from cluster.router.grpc.typed.large_requests import DEPTH_MAX, FIELD_BYTES, PARSED_BYTES_MAX, LargeMessage, RequestParser
+from cluster.router.grpc.typed.large_requests import DEPTH_MAX, FIELD_BYTES, PARSED_BYTES_MAX, LargeMessage, parse_request
 from cluster.router.grpc.typed.translator import Translator
 from tests.router.grpc.typed.random_classes import HEAD, Author, load, members
 from tests.seeds import seeds
@@ -44,7 +44,7 @@ def test_a_request_in_parts_equals_the_whole_request(seed, monkeypatch):
 
 def test_only_a_message_above_the_limit_that_can_contain_others_is_parsed_in_parts():
     def is_in_parts(size):
-        return isinstance(RequestParser("Request", data, size).parse(DescriptorProto), LargeMessage)
+        return isinstance(parse_request(DescriptorProto, "Request", data, size), LargeMessage)
 
     fitting = DescriptorProto(name="x" * 8)
     larger = DescriptorProto(name="x" * 9)
@@ -52,7 +52,7 @@ def test_only_a_message_above_the_limit_that_can_contain_others_is_parsed_in_par
     data = DescriptorProto(nested_type=[fitting, larger], reserved_range=[flat]).SerializeToString()
     assert [is_in_parts(len(data)), is_in_parts(len(data) - 1)] == [False, True]
 
-    request = RequestParser("Request", data, fitting.ByteSize()).parse(DescriptorProto)
+    request = parse_request(DescriptorProto, "Request", data, fitting.ByteSize())
     assert [type(each) for each in request.nested_type] == [DescriptorProto, LargeMessage]
     assert list(request.reserved_range) == [flat]
 
@@ -66,7 +66,7 @@ def test_nesting_is_limited_as_in_the_runtime():
             message = message.values.add() if level % 2 else message.list_value
         message.MergeFromString(b"\x0a\x00" if depth % 2 else b"\x20\x01")
 
-        parsed = RequestParser("Request", outermost.SerializeToString(), 0).parse(Value)
+        parsed = parse_request(Value, "Request", outermost.SerializeToString(), 0)
         for level in range(depth):
             parsed = next(iter(parsed.values)) if level % 2 else parsed.list_value
         return parsed
@@ -94,4 +94,4 @@ def test_the_widest_message_of_a_space_decides_how_much_is_parsed_at_once():
 
 def test_a_length_of_more_than_ten_bytes_is_rejected():
     with pytest.raises(InvalidRequest, match="cannot decode"):
-        RequestParser("Request", b"\x1a" + b"\x80" * 10 + b"\x00", 0).parse(DescriptorProto)
+        parse_request(DescriptorProto, "Request", b"\x1a" + b"\x80" * 10 + b"\x00", 0)
