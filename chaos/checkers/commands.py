@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
+from cluster.foundation.session.identity import is_gateway_session
 from cluster.ids import ShardId
 from cluster.shard.model.entries import LogCommand
 
@@ -56,7 +57,9 @@ class Commands(Checker):
         if where < self._thawed.get(name[:2], where):
             return  # only a replica that is not frozen runs the command, and the thaw undoes it
         users = self._users.setdefault(name[:2], set())
-        users.add(command.session)
+        is_of_gateway = is_gateway_session(command.session)
+        if not is_of_gateway:
+            users.add(command.session)
         if len(users) > self.world.settings.sessions_max:
             self._crowded.add(name[:2])
         if self.ran_at.setdefault(name, where) != where:
@@ -66,7 +69,7 @@ class Commands(Checker):
                 f"{command.space}/{command.key} (sequence {command.sequence}) twice: at {where}, "
                 f"and earlier at {self.ran_at[name]}",
             )
-        if command.sequence:
+        if command.sequence and not is_of_gateway:
             self._in_order(command, where)
 
     def forget(self, document: tuple[str, str], where: LogLocation, remembered: set[bytes]) -> None:

@@ -21,11 +21,13 @@ from cluster.documents.handlers.connections import DocumentConnections, connecti
 from cluster.documents.http import webhooks
 from cluster.documents.runtime import CONNECT_CHANNEL
 from cluster.foundation.access import Access
-from cluster.foundation.session import spreading
+from cluster.foundation.session import spreading, table
 from cluster.foundation.session.client_liveness import Liveness, LivenessAction
 from cluster.foundation.session.client_writes import DocumentWrites, PendingOperation, ReplyDecision
 from cluster.foundation.session.steering import Steering
 from cluster.ids import LogIndex, NodeId, Principal, ShardId, Term
+from cluster.router.sessions.gateway_session import GatewaySession
+from cluster.router.sessions.retries import Retries
 from cluster.router.sessions.session import Session
 from cluster.shard.accounting.traces import Traces
 from cluster.shard.apply.upgrades import Upgrades
@@ -50,6 +52,42 @@ def unknown_outcome_taken_for_final(patch: Patch) -> None:
         return ReplyDecision.FINAL if failure is not None and failure.applied == "unknown" else decision
 
     original = patch.set(DocumentWrites, "judge", judge)
+
+
+@mutant(
+    "a gateway's number runs again once its reply is evicted",
+    only("ledger", sessions_max=16, session_window=16),
+    checker="exactly once",
+)
+def spent_number_runs_again(patch: Patch) -> None:
+    patch.set(table, "_holds", lambda numbers, number: False)
+
+
+@mutant("the numbers of an evicted gateway run again", only("ledger", sessions_max=2), checker="exactly once")
+def evicted_gateway_leaves_no_floor(patch: Patch) -> None:
+    def drop_gateways(sessions: table.SessionTable, sequence: int, gateways_max: int) -> None:
+        original(sessions, sequence, gateways_max)
+        sessions._gateways_floor = 0
+
+    original = patch.set(table.SessionTable, "_drop_gateways", drop_gateways)
+
+
+@mutant("a gateway renumbers a write that may have run", only("ledger", sessions_max=2), checker="exactly once")
+def write_in_doubt_renumbered(patch: Patch) -> None:
+    def after(retries: Retries, failure: Any, now_ms: float) -> Any:
+        retries._maybe_applied &= "expected" not in failure.details
+        return original(retries, failure, now_ms)
+
+    original = patch.set(Retries, "after", after)
+
+
+@mutant("a gateway acknowledges numbers that it may still retry", only("ledger", sessions_max=16), checker="answers")
+def open_numbers_acknowledged(patch: Patch) -> None:
+    def stamp(session: GatewaySession, operations: list[Any], now_ms: int) -> None:
+        original(session, operations, now_ms)
+        session.release(operations)
+
+    original = patch.set(GatewaySession, "stamp", stamp)
 
 
 @mutant(

@@ -21,7 +21,7 @@ class ScheduledOperation:
 
     kind: the kind of operation, including WATCH, UNWATCH and PRESENT.
     unary: whether it is a call with an idempotency key, outside the client's session.
-    keyless: whether it is a unary call without an idempotency key, which is attempted only once.
+    keyless: whether it is a unary call without an idempotency key. Its gateway retries it, unless it is an increment.
     """
 
     at_ms: float

@@ -98,6 +98,7 @@ Clients and operators:
     watch_churn.py          closes watches while their gateway fails over to a new leader
     failed_deliveries.py    raises exceptions while gateways deliver events
     late_duplicates.py      delivers late duplicates of messages between documents
+    keyless_calls.py        writes without a key, which gateways number and retry
     late_retries.py         retries calls whose idempotency keys were evicted
     days.py                 membership scenarios in which machines join, leave and die
 

@@ -129,6 +129,7 @@ MARKS: dict[str, str] = {
     "items_refenced": "a message ran at a document that had evicted its sender or was recreated since the previous message",
     "joint_configurations_entered": "a replica was in a joint configuration",
     "leader_deaths_with_traffic": "a leader's process ended while calls were pending",
+    "calls_renumbered": "a document refused a gateway's number, so the call took another",
     "keys_forgotten": "a call was retried after its idempotency key was evicted",
     "learners_promoted": "a learner became a voter",
     "leases_held": "a leader held a lease",

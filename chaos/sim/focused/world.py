@@ -17,6 +17,6 @@ class FocusedWorld(World):
         self.sites.focus_on(scenario.focus.subjects if scenario.sites else ())
 
     def _observers(self) -> tuple[Observer, ...]:
-        for workload in (self.late_deployment, self.access_changes, self.late_repeats):
+        for workload in (self.late_deployment, self.access_changes, self.late_repeats, self.keyless_calls):
             workload.needed = False
         return (*super()._observers(), EqualHistories(self))

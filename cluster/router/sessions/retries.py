@@ -30,7 +30,7 @@ UNKNOWN_ATTEMPTS_MAX: Final = 4
 
 _MISROUTED: Final = frozenset((NotLeader.reason, StaleRoute.reason))
 _NUMBER_TOO_OLD: Final = failure_of(Unavailable("the document is used through too many gateways at once"))
-_REPLY_EVICTED: Final = failure_of(OutcomeUnknown("the reply is no longer stored; read the document to learn the outcome"))
+REPLY_EVICTED: Final = failure_of(OutcomeUnknown("the reply is no longer stored; read the document to learn the outcome"))
 
 
 class Retries:
@@ -65,7 +65,7 @@ class Retries:
             if failure.reason == OutcomeUnknown.reason and "expected" in failure.details:
                 # The document has not run this attempt, and cannot tell about earlier ones.
                 if self._maybe_applied:
-                    return _REPLY_EVICTED
+                    return REPLY_EVICTED
                 self._session.renumber(operation, int(failure.details["expected"]))
                 return self._pause(_NUMBER_TOO_OLD, now_ms, is_cured=True)
             if "log_version" in failure.details and failure.applied == "no" and not self._maybe_applied:
