@@ -24,6 +24,7 @@ from cluster.documents import paced_msgpack, paced_values
 from cluster.documents.discarded import DISCARDED, FreedInPortions
 from cluster.documents.meter import ITEMS_PER_POINT, paced, pause_point
 from cluster.documents.state.errors import StaleHandle, WriteInReadHandler
+from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.frozen_heap import untrack_latest
 
 if TYPE_CHECKING:
@@ -73,16 +74,13 @@ class Ordered(Protocol):
     def _restore_order(self) -> None: ...
 
 
-class Lifetime:
+class Lifetime(msgspec.Struct, eq=False):
     """A validity token that is shared by all references into the state (handles) that one command obtains.
 
     The handles are stale once `journal` is None.
     """
 
-    __slots__ = ("journal",)
-
-    def __init__(self, journal: Journal | None) -> None:
-        self.journal = journal
+    journal: Journal | None
 
 
 class Shared:
@@ -146,6 +144,7 @@ class Journal:
     size: the approximate size of the state in bytes, updated on every write.
     shared: the values that may currently have more than one location, by id.
     removed: the values that have left a location, and perhaps the state.
+    disordered: during a rollback, the containers whose order must be restored, by id.
     saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
     unlogged: writes that are excluded from the document's hash chain, each with the length that `log` had when the write was
     made. They are recorded because their old values are needed to compute the patches for viewers.
@@ -191,18 +190,19 @@ class Journal:
         self.log: list[Write] = []
         self.unlogged: list[tuple[int, Write]] | None = None
         self.undo: list[tuple[Any, ...]] = []
-        self.disordered: dict[int, Ordered] = {}
+        self.disordered: dict[int, Ordered] = NO_ENTRIES
         self.removed: list[Node] = []
-        self.saved: set[int] = set()
+        self.saved: dict[int, None] = NO_ENTRIES
         self.size_before = 0
         self.trail: Trail | None = None
-        self.shared: dict[int, Shared] = {}
+        self.shared: dict[int, Shared] = NO_ENTRIES
         self.author: Callable[[], TracebackType | None] | None = None
 
-    def begin(self, *, index: int = 0, new_id: Callable[[], int] | None = None) -> None:
+    def begin(self, index: int = 0, new_id: Callable[[], int] | None = None) -> None:
         """Start the command with this document index. `new_id` generates row ids below 2**64 from the command's seed."""
         assert not self.active, "a command is running already"
-        self.end_handles()
+        if self.lifetime is not None:
+            self.end_handles()
         self.active = True
         self.index = index
         self.new_id = new_id
@@ -228,7 +228,7 @@ class Journal:
                 log = FreedInPortions(log)
                 DISCARDED.free_later(self.undo)
         elif log:
-            writes = _encode(list(map(_recorded, log)))
+            writes = _encode([*map(_recorded, log)])
         else:
             writes = b""
         if self.unlogged:
@@ -271,6 +271,7 @@ class Journal:
     def rollback(self) -> None:
         """End the command and restore the values, order and size that the state had at `begin`. Its handles become invalid."""
         assert self.active, "no command is running"
+        self.disordered = {}
         while len(self.undo) > ITEMS_PER_POINT:
             _undo_all(self.undo[-ITEMS_PER_POINT:])
             del self.undo[-ITEMS_PER_POINT:]
@@ -278,6 +279,7 @@ class Journal:
         _undo_all(self.undo)
         for container in self.disordered.values():
             container._restore_order()
+        self.disordered = NO_ENTRIES
         self.size = self.size_before
         self.removed.clear()
         self.log = []
@@ -297,12 +299,21 @@ class Journal:
 
     def share(self, value: Node, parent: Node, slot: Any) -> None:
         """Record the existing location of a value that is being stored again."""
+        if not self.shared:
+            self.shared = {}
         shared = self.shared.setdefault(id(value), Shared(value))
         shared.places.append((parent, slot))
         if self.trail is not None:  # storing a value dates its Texts, even if it ends up only where it was
             self.trail.touched.append(value)
         if self.author is not None:
             shared.traceback = self.author()
+
+    def save(self, value: Node, entry: tuple[Any, ...]) -> None:
+        """Add an undo entry that restores a value whole."""
+        if not self.saved:
+            self.saved = {}
+        self.saved[id(value)] = None
+        self.undo.append(entry)
 
     def places(self, value: Node) -> list[tuple[Node, Any]]:
         """Return the locations of a value other than its `_parent` and `_slot`."""
@@ -319,14 +330,12 @@ class Journal:
         if self.undo:
             self.undo = []
             self.unlogged = None
-            self.saved.clear()
-        if self.disordered:
-            self.disordered = {}
-        if self.shared:
-            self.shared = {}
+            self.saved = NO_ENTRIES
+        self.shared = NO_ENTRIES
         self.active = False
         self.new_id = None
-        self.end_handles()
+        if self.lifetime is not None:
+            self.end_handles()
 
     def end_handles(self) -> None:
         """Invalidate all existing handles."""

@@ -10,7 +10,7 @@ on every supported Python. Nothing depends on the interpreter's decimal context,
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final
 
 import msgspec
@@ -95,6 +95,8 @@ class StateType:
     fixed_size: whether all values have the same size.
     plain_is_value: whether the plain form equals the Python form, so that no conversion is needed.
     plain_is_json: whether the JSON form equals the plain form.
+    decoded_as: a type for msgspec's JSON decoder, all of whose values `from_json` returns unchanged, or None.
+    size_beyond_length: if the size of a value is its `len` plus a constant, that constant. Otherwise 0.
     is_key: whether the values can be keys. If so, the type is a KeyType.
     flat: whether the values are mutable containers (`Node`) that contain only immutable values.
     uses: what aggregates can do with the values.
@@ -107,6 +109,8 @@ class StateType:
     fixed_size = False
     plain_is_value = False
     plain_is_json = False
+    decoded_as: Any = None
+    size_beyond_length = 0
     is_key = False
     flat = False
     uses = Use(0)
@@ -184,6 +188,34 @@ class StateType:
         return sum(map(self.size, paced(values)))
 
 
+class FieldPlan:
+    """What a write to one field of a document or record needs from the field's type, looked up once per class.
+
+    The interpreter reads these slots much faster than the attributes of types, whose classes vary from write to write.
+
+    path: the path from the document or record to the field.
+    to_plain: None if the plain form is the value.
+    measure, base_size: the size of a value is `measure(value) + base_size`. `measure` is None if all have the same size.
+    """
+
+    __slots__ = ("admit", "base_size", "exact", "leaf", "measure", "name", "path", "to_plain", "type")
+
+    def __init__(self, name: str, kind: StateType) -> None:
+        self.name = name
+        self.path = (name,)
+        self.type = kind
+        self.leaf = kind.leaf
+        self.exact = kind.exact
+        self.admit = kind.admit
+        self.to_plain = None if kind.plain_is_value else kind.to_plain
+
+        self.measure: Callable[[Any], int] | None = len if kind.size_beyond_length else kind.size
+        self.base_size = kind.size_beyond_length
+        if kind.fixed_size:
+            self.measure = None
+            self.base_size = kind.size(None)
+
+
 class KeyType(StateType):
     """A state type whose values can be dict or table keys.
 
@@ -242,7 +274,7 @@ class NoneType(StateType):
 class OptionalType(StateType):
     """The state type of `T | None`."""
 
-    __slots__ = ("exact", "flat", "inner", "leaf", "plain_is_json", "plain_is_value")
+    __slots__ = ("decoded_as", "exact", "flat", "inner", "leaf", "plain_is_json", "plain_is_value")
 
     def __init__(self, inner: StateType) -> None:
         super().__init__(f"{inner.name} | None")
@@ -252,6 +284,7 @@ class OptionalType(StateType):
         self.exact = inner.exact
         self.plain_is_value = inner.plain_is_value
         self.plain_is_json = inner.plain_is_json
+        self.decoded_as = None if inner.decoded_as is None else inner.decoded_as | None
 
     def admit(self, value: Any, depth: int = 0) -> Any:
         return None if value is None else self.inner.admit(value, depth)

@@ -14,11 +14,14 @@ import ast
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.documents.meter import STORED_CONTAINERS
 from cluster.documents.portable.inserted_code import call, rewrite_conditions
 from cluster.documents.source import children, own_body
 
-_NEVER_CHECKED: Final = frozenset({"@at", "@begin", "@contains", "@is_same", "@pass_fault", "@step", "@tested", "@unset"})
-"""The inserted variables and functions whose values need no check."""
+_NEVER_CHECKED: Final = frozenset(
+    {"@at", "@begin", "@contains", "@is_same", "@pass_fault", "@step", STORED_CONTAINERS, "@tested", "@unset"}
+)
+"""The inserted variables, attributes and functions whose values need no check."""
 _PREDICATES: Final = frozenset({"__contains__", "__eq__", "__ne__", "__lt__", "__le__", "__gt__", "__ge__"})
 """The special methods that decide a comparison. Their results are checked, so comparisons need no check."""
 _CALLERS: Final = frozenset({"@map", "@filter", "dropwhile", "partial", "starmap", "takewhile"})
@@ -56,7 +59,7 @@ def _tested(node: ast.expr) -> ast.expr:
     match node:
         case ast.Compare() | ast.Constant() | ast.UnaryOp(op=ast.Not()):
             return node
-        case ast.Name(id=name) | ast.Call(func=ast.Name(id=name)) if name in _NEVER_CHECKED:
+        case ast.Name(id=name) | ast.Attribute(attr=name) | ast.Call(func=ast.Name(id=name)) if name in _NEVER_CHECKED:
             return node
         case ast.BoolOp():
             node.values[-1] = _tested(node.values[-1])

@@ -11,7 +11,9 @@ import re
 import uuid
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, ClassVar, Final
+from typing import Annotated, Any, ClassVar, Final
+
+import msgspec
 
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
 from cluster.documents.portable.iso_8601 import datetime_from
@@ -99,6 +101,7 @@ class IntType(ScalarType, KeyType):
     uses = Use.SUM | Use.RANK | Use.INDEX | Use.GROUP
     read_as: tuple[type, ...] = (decimal.Decimal,)
     upgrades_to = (decimal.Decimal,)
+    decoded_as = Annotated[int, msgspec.Meta(ge=INT_MIN, le=INT_MAX)]
     plain_is_value = True
     fixed_size = True
 
@@ -144,7 +147,7 @@ class FloatType(ScalarType):
     """The state type of finite 64-bit floats. It accepts integers up to a magnitude of 2**53, which convert exactly."""
 
     __slots__ = ()
-    python_type = float
+    python_type = decoded_as = float
     example = 0.5
     uses = Use.RANK | Use.INDEX
     plain_is_value = True
@@ -171,7 +174,7 @@ class BoolType(ScalarType):
     """The state type of `bool`."""
 
     __slots__ = ()
-    python_type = bool
+    python_type = decoded_as = bool
     example = True
     uses = Use.INDEX | Use.GROUP
     plain_is_value = True
@@ -194,8 +197,9 @@ class StrType(ScalarType, KeyType):
     """The state type of `str`: Unicode text without lone surrogates."""
 
     __slots__ = ()
-    python_type = str
+    python_type = decoded_as = str
     example = "text"
+    size_beyond_length = 5
     uses = Use.RANK | Use.INDEX | Use.GROUP
     plain_is_value = True
     plain_is_json = True
@@ -228,7 +232,7 @@ class StrType(ScalarType, KeyType):
         return {"type": "string"}
 
     def size(self, value: Any) -> int:
-        return len(value) + 5
+        return len(value) + self.size_beyond_length
 
 
 class BytesType(ScalarType):
@@ -237,6 +241,7 @@ class BytesType(ScalarType):
     __slots__ = ()
     python_type = bytes
     example = "+/8="
+    size_beyond_length = 5
     plain_is_value = True
 
     def admit(self, value: Any, depth: int = 0) -> bytes:
@@ -269,7 +274,7 @@ class BytesType(ScalarType):
         return {"type": "string", "contentEncoding": "base64"}
 
     def size(self, value: Any) -> int:
-        return len(value) + 5
+        return len(value) + self.size_beyond_length
 
     def normalized(self, text: str) -> str:
         """Normalize base64 that may be URL-safe, unpadded or split across lines."""

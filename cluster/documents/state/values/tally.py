@@ -59,8 +59,7 @@ class Tally(Node):
         if journal is not None:
             log(journal, self, 0, 0, REPLACE, (), TALLY, new, old)
             if id(self) not in journal.saved:
-                journal.saved.add(id(self))
-                journal.undo.append((self._put, old))
+                journal.save(self, (self._put, old))
         self._value = new
         return new
 
@@ -167,6 +166,7 @@ class AddedType(IntType):
 
     __slots__ = ()
     read_as = ()
+    decoded_as = None
 
     def admit(self, value: Any, depth: int = 0) -> int:
         if not 1 <= super().admit(value) <= ADDED_MAX:

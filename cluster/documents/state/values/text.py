@@ -247,8 +247,7 @@ class Text(Node):
 
     def _moot_save(self, journal: Journal) -> bool:
         """Make a rollback restore the current text instead of undoing each further splice. Returns True."""
-        journal.saved.add(id(self))
-        journal.undo.append((self._moot_restore, self._chunks.copy(), self._length, self._retained.copy(), self._floor))
+        journal.save(self, (self._moot_restore, self._chunks.copy(), self._length, self._retained.copy(), self._floor))
         return True
 
     def _moot_restore(self, chunks: list[str], length: int, retained: deque[Retained], floor: int) -> None:
