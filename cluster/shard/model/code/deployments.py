@@ -131,9 +131,22 @@ class Space(Struct, frozen=True, array_like=True):
         return [code for code in dict.fromkeys(codes) if code != current][:RECENT_CODES_MAX]
 
     def _newest(self, key: str) -> int:
+        """Return the place of the latest standing deployment that selects a key, or else of the oldest standing one."""
         deployments = self.all_deployments
-        standing = [index for index, deployment in enumerate(deployments) if not deployment.withdrawn]
-        return next((index for index in reversed(standing) if deployments[index].plan.includes(self.name, key)), standing[0])
+        place = len(deployments)
+        for deployment in reversed(deployments):
+            place -= 1
+            if not deployment.withdrawn and deployment.plan.includes(self.name, key):
+                return place
+        return [deployment.withdrawn for deployment in deployments].index(False)
+
+    def _place_of(self, code_hash: bytes) -> int:
+        """Return the place of the latest deployment of this code, or -1. Most documents run recent code."""
+        deployments = self.all_deployments
+        place = len(deployments) - 1
+        while place >= 0 and deployments[place].code_hash != code_hash:
+            place -= 1
+        return place
 
     def next_code(self, key: str, code_hash: bytes, *, directly: bool = False) -> bytes | None:
         """Return the code that a document with `code_hash` upgrades to next.
@@ -143,10 +156,10 @@ class Space(Struct, frozen=True, array_like=True):
         directly: skip to the latest deployment, because an intermediate one has failed.
         """
         deployments = self.all_deployments
-        newest = self._newest(key)
-        here = max((index for index, deployment in enumerate(deployments) if deployment.code_hash == code_hash), default=-1)
-        if here < 0:
+        here = self._place_of(code_hash)
+        if not 0 <= here < len(deployments) - 1:
             return None
+        newest = self._newest(key)
         back = deployments[here].withdrawn
         first = newest if directly else here + 1
         for index in range(first, newest + 1):
@@ -168,7 +181,8 @@ class Space(Struct, frozen=True, array_like=True):
     def codes_after(self, code_hash: bytes, key: str | None) -> list[bytes]:
         """Return the code that a document with listed code may yet pass through. A key of None stands for any document."""
         deployments = self.all_deployments
-        here = max(index for index, deployment in enumerate(deployments) if deployment.code_hash == code_hash)
+        here = self._place_of(code_hash)
+        assert here >= 0, "the code is listed"
         end = len(deployments)
         if key is not None:
             end = self._newest(key) + 1
@@ -182,11 +196,12 @@ class Space(Struct, frozen=True, array_like=True):
 
     def lists(self, code_hash: bytes) -> bool:
         """Whether the timeline has a deployment of this code."""
-        return any(deployment.code_hash == code_hash for deployment in reversed(self.all_deployments))
+        return self._place_of(code_hash) >= 0
 
     def has_withdrawn(self, code_hash: bytes) -> bool:
         """Whether the latest deployment of this code was rolled back."""
-        return next((each.withdrawn for each in reversed(self.all_deployments) if each.code_hash == code_hash), False)
+        here = self._place_of(code_hash)
+        return here >= 0 and self.all_deployments[here].withdrawn
 
     def entry_points(self, key: str, version: int, recovered_ms: int) -> list[bytes]:
         """Return the code that a document with unlisted code of `version` may upgrade to, in order of preference.
