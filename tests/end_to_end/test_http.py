@@ -7,6 +7,7 @@ import http.client
 import json
 import socket
 from collections.abc import Iterator, Mapping
+from itertools import cycle
 from urllib.parse import urlencode
 
 from chaos.live.processes import WITHIN_S, LiveCluster, until
@@ -50,6 +51,13 @@ async def sign(nodes: Iterator[LocalNode], key: str) -> None:
     await until(signed, f"{key} is signed")
 
 
+async def sign_once(node: LocalNode, text: str) -> None:
+    """Sign the book without a key, so that only the gateway may retry."""
+    headers = {"content-type": "application/x-www-form-urlencoded"}
+    status, _, said = await asyncio.to_thread(call, node, "POST", f"{BOOK}/sign", urlencode({"text": text}).encode(), headers)
+    assert status == 303, said
+
+
 async def get(node: LocalNode, path: str) -> tuple[int, dict[str, str], bytes]:
     """The first answer after which a client does not ask again."""
 
@@ -74,14 +82,18 @@ def in_turn(live: LiveCluster) -> Iterator[LocalNode]:
         yield from live.nodes
 
 
-async def test_a_request_with_an_idempotency_key_runs_once_although_the_leader_is_killed(live: LiveCluster) -> None:
+async def test_a_request_runs_once_with_or_without_an_idempotency_key_although_the_leader_is_killed(live: LiveCluster) -> None:
     nodes = in_turn(live)
     for number in range(KEYS // 3):
         await sign(nodes, f"before {number}")
     leader = await live.leader_of("visitors", "lobby")
     under_way = asyncio.gather(*[sign(nodes, f"meanwhile {number}") for number in range(KEYS // 3)])
+    survivors = cycle([node for node in live.nodes if node is not leader])
+    keyless = [f"keyless {number}" for number in range(KEYS)]
+    sending = [asyncio.create_task(sign_once(next(survivors), text)) for text in keyless]
+    await sending[0]
     await live.kill(leader)
-    await under_way
+    await asyncio.gather(under_way, *sending)
     for number in range(KEYS // 3):
         await sign(nodes, f"after {number}")
     wanted = [f"{when} {number}" for when in ("before", "meanwhile", "after") for number in range(KEYS // 3)]
@@ -89,7 +101,7 @@ async def test_a_request_with_an_idempotency_key_runs_once_although_the_leader_i
         await sign(nodes, key)
     for node in live.running():
         found = await until(lambda node=node: entries(node), "the feed")  # type: ignore[misc]
-        assert sorted(found) == sorted(wanted), "each entry is there once, on every node"
+        assert sorted(found) == sorted(wanted + keyless), "each entry is there once, on every node"
 
 
 async def test_any_node_serves_pages_and_files_and_survives_garbage(live: LiveCluster) -> None:

@@ -1,8 +1,8 @@
 """Tombstones for idempotency keys whose responses were evicted. A retry with such a key gets OutcomeUnknown and never executes.
 
 When the session table is full, it evicts the least recently used key. The key is then retained here for a fixed time: KEPT_MS,
-or GATEWAY_KEPT_MS if a gateway generated it for a call without a key. A key therefore prevents duplicates for that long,
-regardless of how many other keys are used.
+or GATEWAY_KEPT_MS if a gateway generated it, as gateways do before log version 9. A key therefore prevents duplicates for that
+long, regardless of how many other keys are used.
 
 Time comes from log entries, so all replicas expire the same keys. Because clocks can jump, at most STEP_MS_MAX is counted
 between two keys. The only side effect is that rarely used documents retain their few keys for longer.
@@ -36,7 +36,7 @@ MEMORY_BYTES: Final = 100
 
 
 def repeatable_ms(key: bytes) -> int:
-    """How long after its first attempt a command may be retried with this key.
+    """How long after its first attempt a command may be retried with this key, or with its number in a gateway's session.
 
     The rest of the key's retention period is a margin for an attempt in flight.
     """

@@ -28,6 +28,7 @@ from cluster.errors.not_ready import DocumentCold, DocumentLoading
 from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
+from cluster.foundation.session.identity import GATEWAY_SESSION_BYTES
 from cluster.foundation.session.operations import Cause, Kind, Operation
 from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE, NodeId
 from cluster.shard.accounting.fair_shares import raise_level
@@ -724,12 +725,15 @@ def accept_any_payload(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TallyProgram, "check", lambda program, channel, payload: payload)
 
 
-@pytest.mark.parametrize("case", ["known", "pinned", "new", "numbered", "old pin", "frozen", "stranger", "upgraded", "deleted"])
+@pytest.mark.parametrize(
+    "case", ["known", "pinned", "new", "numbered", "gateway", "old pin", "frozen", "stranger", "upgraded", "deleted"]
+)
 def test_claims_are_logged_unless_they_would_change_nothing(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
     accept_any_payload(monkeypatch)
     monkeypatch.setattr(TallyInstance, "knows_claims", lambda *_: case != "new")
     fields = {"pinned": {"epoch": 1}, "old pin": {"epoch": 2}, "numbered": {"session": session_id(1), "sequence": 1}}
+    fields["gateway"] = {"session": bytes(GATEWAY_SESSION_BYTES), "sequence": 7}
     claims = parts.operation(Kind.SEND, "a", IDENTIFY_CHANNEL, **fields.get(case, {}))
     if case == "frozen":
         parts.live("a").frozen = "!"
@@ -742,7 +746,7 @@ def test_claims_are_logged_unless_they_would_change_nothing(case: str, monkeypat
 
     replies, entries = parts.make_entries(claims)
     answers = [(reply.epoch, reply.index, reply.failure) for reply in replies]
-    assert (answers, len(entries)) == (([(1, 1, None)], 0) if case in ("known", "pinned") else ([], 1))
+    assert (answers, len(entries)) == (([(1, 1, None)], 0) if case in ("known", "pinned", "gateway") else ([], 1))
     assert parts.make_entries(parts.operation(Kind.SEND, "a", "add"))[0] == [], "a message is always logged"
 
 
@@ -811,6 +815,17 @@ def test_increments_claims_and_pinned_messages_create_no_document(fields, monkey
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
     ((reply,), entries) = parts.make_entries(parts.operation(Kind.SEND, "b", **fields))
     assert (failure_of(reply).reason, entries) == ("UNKNOWN_DOCUMENT", [])
+
+
+@pytest.mark.parametrize(("log_version", "rejected"), [(8, 2), (9, 0)])
+def test_the_session_of_a_gateway_is_logged_only_from_version_9(log_version: int, rejected: int) -> None:
+    """One message follows another, whose validation it could reuse."""
+    parts = ready()
+    parts.metadata.log_version = log_version
+    first, second = [parts.operation(Kind.SEND, "a", "add", session=bytes(GATEWAY_SESSION_BYTES), sequence=n) for n in (5, 9)]
+    replies, entries = parts.make_entries(first, parts.operation(Kind.SEND, "a", "add"), second)
+    assert [failure_of(reply).details for reply in replies] == [{"log_version": "8"}] * rejected
+    assert len(entries) == 1
 
 
 def test_an_invalid_message_creates_no_document(monkeypatch: pytest.MonkeyPatch) -> None:
