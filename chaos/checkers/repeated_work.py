@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.documents.runtime import Outcome
 from cluster.ids import Name, NodeId
 from cluster.shard.accounting.recent_work import RecentWork
-from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence import cache as caching
 
@@ -49,12 +48,17 @@ class RepeatedWork(Checker):
 
             __slots__ = ()
 
-            def ran(
-                self, began_s: float, document: Name, commands: Sequence[LogCommand], outcomes: Sequence[Outcome] = ()
-            ) -> float:
-                if outcomes and not node.replays_retired_copy:
-                    count(node, document, sum(outcome.steps for outcome in outcomes))
-                return super().ran(began_s, document, commands, outcomes)
+            def ran_entry(
+                self,
+                began_s: float,
+                commands: Sequence[LogCommand],
+                rows: Sequence[tuple[LiveDocument, ExecutedBatch]],
+                spent: Mapping[Name, float],
+            ) -> None:
+                if not node.replays_retired_copy:
+                    for live, executed in rows:
+                        count(node, live.id, sum(outcome.steps for outcome in executed.outcomes))
+                super().ran_entry(began_s, commands, rows, spent)
 
         node.core.context.work.__class__ = CountedWork
 

@@ -11,7 +11,7 @@ from chaos.plans import faults
 from chaos.plans.aimed import AimedPlan
 from chaos.sim.batch import Suite
 from chaos.sim.scenario import Scenario
-from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.ids import LogIndex, ShardId
 from cluster.raft import follower, quiescence
 from cluster.raft.effects import Role
 from cluster.raft.state import State
@@ -85,22 +85,22 @@ def snapshot_over_acknowledged_entries(patch: Patch) -> None:
 
 @mutant("the first command of a document gets no history row", WHOLE_LOGS, checker="kept")
 def creation_not_in_the_history(patch: Patch) -> None:
-    def append(store: HistoryStore, batch: Batch, document: DocumentId, epoch: int, first_index: int, *more: Any) -> None:
-        if first_index > 1:
-            original(store, batch, document, epoch, first_index, *more)
+    def append_all(store: HistoryStore, batch: Batch, rows: list[Any]) -> None:
+        if later := [row for row in rows if row[2] > 1]:
+            original(store, batch, later)
 
-    original = patch.set(HistoryStore, "append", append)
+    original = patch.set(HistoryStore, "append_all", append_all)
 
 
 @mutant("one node writes no history rows", UNTRIGGERED, checker="equal histories")
 def history_missing_on_one_node(patch: Patch) -> None:
     engines: dict[ShardId, Engine] = {}
 
-    def append(store: HistoryStore, *arguments: Any) -> None:
+    def append_all(store: HistoryStore, *arguments: Any) -> None:
         if engines.setdefault(store._shard, store._engine) is not store._engine:
             original(store, *arguments)
 
-    original = patch.set(HistoryStore, "append", append)
+    original = patch.set(HistoryStore, "append_all", append_all)
 
 
 @mutant("an idle leader checks its quorum every five milliseconds", UNTRIGGERED, checker="polling")

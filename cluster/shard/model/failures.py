@@ -62,6 +62,14 @@ def settle_reads(on_failure: OnFailure, usage: Usage, live: LiveDocument, who: P
         return
     if who is not None and (steps := live.instance.steps_read()):
         usage.charge_read(live.id.space, live.id.key, str(who), steps)
-    for failure in live.instance.read_failures():
-        reader = f"document:{live.id}@moot" if who is None else str(who)
+    if failures := live.instance.read_failures():
+        record_read_failures(on_failure, failures, live, who, time_ms)
+
+
+def record_read_failures(
+    on_failure: OnFailure, failures: list[CodeFailure], live: LiveDocument, who: Principal | None, time_ms: int
+) -> None:
+    """Record failures of a document's read-only code. See `settle_reads`."""
+    reader = f"document:{live.id}@moot" if who is None else str(who)
+    for failure in failures:
         record_failure(on_failure, failure, live.id, reader, time_ms, (live.epoch, live.index))

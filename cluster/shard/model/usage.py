@@ -14,9 +14,9 @@ while it waits for the next grant.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import repeat
-from operator import attrgetter
-from typing import Final
+from itertools import groupby, repeat
+from operator import add, attrgetter
+from typing import Final, TypeVar
 
 from msgspec import Struct
 
@@ -36,6 +36,11 @@ NAMES_MAX: Final = 1_000
 """The number of documents and principals per space whose usage is tracked individually."""
 WAIT_MS: Final = 50
 
+K = TypeVar("K")
+N = TypeVar("N", int, float)
+
+_space = attrgetter("space")
+_key = attrgetter("key")
 _principal = attrgetter("principal")
 _steps = attrgetter("steps")
 
@@ -113,14 +118,12 @@ class StepCounts:
         self.by_name: dict[str, int] = {}
         self.others = 0
 
-    def add(self, name: str, steps: int) -> None:
-        """Add steps to a name's count."""
-        by_name = self.by_name
-        by_name[name] = by_name.get(name, 0) + steps
+    def add(self, names: Sequence[str], steps: Iterable[int]) -> None:
+        """Add steps to the count of each name."""
+        by_name = add_up(self.by_name, names, steps)
         if len(by_name) > 2 * NAMES_MAX:
-            kept = self.most(NAMES_MAX)
-            self.others += sum(by_name.values()) - sum(steps for _, steps in kept)
-            self.by_name = dict(kept)
+            self.by_name = dict(self.most(NAMES_MAX))
+            self.others += sum(by_name.values()) - sum(self.by_name.values())
 
     def forget(self, name: str) -> None:
         """Merge a name's count into `others`."""
@@ -128,7 +131,8 @@ class StepCounts:
 
     def most(self, count: int) -> list[tuple[str, int]]:
         """Return the names with the most steps."""
-        return sorted(self.by_name.items(), key=lambda one: (-one[1], one[0]))[:count]
+        names = sorted(sorted(self.by_name), key=self.by_name.__getitem__, reverse=True)[:count]
+        return list(zip(names, map(self.by_name.__getitem__, names), strict=True))
 
 
 class SpaceSteps:
@@ -172,17 +176,21 @@ class Usage:
             lease.daily = balance.daily
             lease.limited = balance.limited
 
-    def charge(self, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
-        """Charge for one document's executed commands, which this node proposed."""
-        use = self._of(document.space)
-        total = 0
-        for principal, count, steps in by_principal(commands, outcomes):
-            steps += MESSAGE_STEPS * count
-            use.principals.add(principal, steps)
-            total += steps
-        use.steps += total
-        use.documents.add(document.key, total)
-        self._pay(document.space, total)
+    def charge(self, commands: Iterable[LogCommand], outcomes: Iterable[Outcome]) -> None:
+        """Charge for executed commands that this node proposed."""
+        costs = list(map(add, map(_steps, outcomes), repeat(MESSAGE_STEPS)))
+        end = 0
+        for space, group in groupby(commands, _space):
+            own = list(group)
+            start = end
+            end += len(own)
+            steps = costs[start:end]
+            total = sum(steps)
+            use = self._of(space)
+            use.steps += total
+            use.documents.add(list(map(_key, own)), steps)
+            use.principals.add(list(map(_principal, own)), steps)
+            self._pay(space, total)
 
     def charge_read(self, space: str, key: str, principal: str, steps: int) -> None:
         """Charge for code that ran for a read. `key` is empty if the code did not run for a particular document."""
@@ -190,8 +198,8 @@ class Usage:
         use.steps += steps
         use.read += steps
         if key:
-            use.documents.add(key, steps)
-        use.principals.add(principal, steps)
+            use.documents.add([key], [steps])
+        use.principals.add([principal], [steps])
         if not self.closed(space):
             self._pay(space, steps)
 
@@ -244,6 +252,16 @@ class Usage:
             raise Unavailable(
                 f"the document that tracks the balance of space {space} is not responding", retry_after_ms=WAIT_MS
             )
+
+
+def add_up(totals: dict[K, N], names: Sequence[K], amounts: Iterable[N]) -> dict[K, N]:
+    """Add each amount to the total of its name, and return `totals`. Names may repeat, and there must be at least one."""
+    first = names[0]
+    if names[-1] == first and names.count(first) == len(names):
+        totals[first] = sum(amounts, totals.get(first, 0))
+    else:  # `update` stores each pair before it asks for the next, which may read it
+        totals.update(zip(names, map(add, map(totals.get, names, repeat(0)), amounts), strict=True))
+    return totals
 
 
 def by_principal(commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> Iterable[tuple[str, int, int]]:

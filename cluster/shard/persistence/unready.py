@@ -103,6 +103,11 @@ class UnreadyDocuments:
 
     # -- busy --------------------------------------------------------------------------------------------------------
 
+    @property
+    def all_may_pause(self) -> bool:
+        """Whether `may_pause` need not be asked, because no document is busy or held."""
+        return not (self._reads.scheduler.busy or self.held)
+
     def may_pause(self, live: LiveDocument) -> bool:
         """Return whether a document may become busy. Busy documents cannot be evicted, so they get half of the budget."""
         others = self._reads.scheduler.busy

@@ -14,6 +14,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from operator import add
 
 from cluster.errors import HistoryTrimmed, StorageDamaged
 from cluster.ids import DocumentId, ShardId
@@ -66,8 +67,14 @@ class HistoryStore:
     def append(self, batch: Batch, document: DocumentId, epoch: int, first_index: int, count: int, body: bytes) -> None:
         """Store the commands first_index .. first_index + count - 1. Replay may store the same commands again."""
         assert count >= 1
-        key = keys.history_entry(keys.history_document(self._shard, document), epoch, first_index)
-        batch.put(_HISTORY, key, keys.seal(_HISTORY, key, _COUNT.pack(count) + body))
+        self.append_all(batch, [(document, epoch, first_index, count, body)])
+
+    def append_all(self, batch: Batch, rows: Sequence[tuple[DocumentId, int, int, int, bytes]]) -> None:
+        """Like `append`, for one or more rows."""
+        documents, epochs, first_indexes, counts, bodies = zip(*rows, strict=True)
+        names = list(map(keys.history_entry, keys.history_documents(self._shard, documents), epochs, first_indexes))
+        counted = list(map(add, map(_COUNT.pack, counts), bodies))
+        batch.put_all(_HISTORY, names, keys.seal_all(_HISTORY, names, counted))
 
     def read(self, document: DocumentId, epoch: int, from_index: int, limit: int) -> Iterator[tuple[int, int, bytes]]:
         """Yield the rows that hold the next `limit` commands, as (first_index, count, body).

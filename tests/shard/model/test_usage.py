@@ -29,7 +29,7 @@ def test_every_step_is_charged_once_to_its_document_principal_and_lease() -> Non
     for _ in range(50):
         key, batch = source.choice("ab"), [(source.choice("xy"), source.randint(1, 99)) for _ in range(source.randint(1, 3))]
         commands = [LogCommand(CommandKind.SEND, "s", key, "", b"", who, b"", 0, 0, b"") for who, _ in batch]
-        usage.charge(DocumentId("s", key), commands, [Outcome(Code.OK, b"", steps=steps) for _, steps in batch])
+        usage.charge(commands, [Outcome(Code.OK, b"", steps=steps) for _, steps in batch])
         for who, steps in batch:
             usage.charge_read("s", key, who, 7)
             read += 7
@@ -45,9 +45,9 @@ def test_a_full_table_keeps_the_largest_counts_and_the_total(monkeypatch: pytest
     monkeypatch.setattr(metering, "NAMES_MAX", 3)
     counts = StepCounts()
     for name, steps in zip("fedcba", [5, 1, 5, 9, 2, 3], strict=True):
-        counts.add(name, steps)
+        counts.add([name], [steps])
     assert counts.others == 0
-    counts.add("g", 4)
+    counts.add(["g"], [4])
     assert (counts.most(9), counts.others) == ([("c", 9), ("d", 5), ("f", 5)], 10)
 
 
