@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.documents.runtime import Code, Outcome
-from cluster.shard.accounting.recent_work import NAMES_MAX, SLICE_S, SLICES, Part, RecentWork
+from cluster.shard.accounting.recent_work import NAMED_PER_ENTRY, NAMES_MAX, SLICE_S, SLICES, Part, RecentWork
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 HOT, CALM = ("burn", "hot"), ("burn", "calm")
@@ -155,3 +156,12 @@ def test_pauses_are_bounded_and_expire_but_their_total_does_not() -> None:
     measured.now_s += SLICES * SLICE_S
     assert not measured.work.summary().pauses
     assert measured.work.pauses == 10 * NAMES_MAX
+
+
+@pytest.mark.parametrize(("unit_s", "named"), [(0.000_01, NAMED_PER_ENTRY), (0.01, 8)])
+def test_only_the_slow_checkpoints_of_an_entry_are_named_but_all_are_counted(unit_s: float, named: int) -> None:
+    measured = Measured()
+    measured.work.saved([(number * unit_s, replace(SPIN, key=str(number))) for number in range(1, 9)])
+    spent = measured.work.summary().most(lambda part: part[0][1], 9)
+    assert {key for key, _ in spent} - {""} == set(map(str, range(9 - named, 9)))
+    assert measured.by(1) == {"eve@acme": 36 * unit_s}
