@@ -5,14 +5,15 @@ The first attempt needs no task. A call gets one only for a failure, a large rep
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from abc import ABC, abstractmethod
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 
 from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.operations import Failure, Operation, Reply
-from cluster.router.sessions.unary import UnaryCalls
+from cluster.router.sessions.unary import Attempt, UnaryCalls
 
 
 class Responder(ABC):
@@ -43,26 +44,31 @@ class Responder(ABC):
 Accepted = list[tuple[Responder, Call, Operation]]
 """Calls whose requests were valid and permitted."""
 
+_remaining_ms = attrgetter("remaining_ms")
+
 
 def start_calls(unary: UnaryCalls, accepted: Accepted) -> None:
     """Start the operations of some calls, and end each call when its result is known."""
-    began = asyncio.get_running_loop().time()
-    for responder, call, operation in accepted:
-        answered = partial(_on_first_reply, unary, responder, call, operation, began)
-        if not unary.start(operation, call.remaining_ms, answered, unary.traceparent_of(call.headers.items())):
+    answered = partial(_on_first_replies, unary)
+    for parent, group in groupby(accepted, lambda each: unary.traceparent_of(each[1].headers.items())):
+        alike = list(group)
+        _, calls, operations = zip(*alike, strict=True)
+        started = unary.start_all(list(operations), map(_remaining_ms, calls), alike, answered, parent)
+        for responder, call, operation in alike[started:]:
             call.go_on(run_call(unary, responder, call, operation))
 
 
-def _on_first_reply(
-    unary: UnaryCalls, responder: Responder, call: Call, operation: Operation, began: float, reply: Reply
-) -> None:
-    if reply.failure is not None or len(reply.payload) > responder.inline_bytes_max:
-        call.go_on(run_call(unary, responder, call, operation, reply, began))
-        return
-    try:
-        call.answer(responder.encode(operation, reply))
-    except Exception as error:  # this runs within a turn of the node core, where an exception is fatal
-        responder.fail(call, error)
+def _on_first_replies(unary: UnaryCalls, attempts: list[Attempt]) -> None:
+    for attempt in attempts:
+        responder, call, operation = attempt.context
+        reply = attempt.reply
+        if reply.failure is not None or len(reply.payload) > responder.inline_bytes_max:
+            call.go_on(run_call(unary, responder, call, operation, reply, attempt.began))
+            continue
+        try:
+            call.answer(responder.encode(operation, reply))
+        except Exception as error:  # this runs within a turn of the node core, where an exception is fatal
+            responder.fail(call, error)
 
 
 async def run_call(
