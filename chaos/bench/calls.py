@@ -111,8 +111,9 @@ class _Caller(asyncio.Protocol):
     def _receive(self, data: bytes, now_s: float) -> None:
         at = 0
         while len(data) - at >= HEAD_BYTES:
-            high, low, kind, flags, stream = HEAD.unpack_from(data, at)
-            end = at + HEAD_BYTES + (high << 8 | low)
+            word, flags, stream = HEAD.unpack_from(data, at)
+            length, kind = divmod(word, 256)
+            end = at + HEAD_BYTES + length
             if end > len(data):
                 break
             if kind == DATA:
