@@ -161,12 +161,13 @@ class Connection(FastPathConnection):
 
     def data_received(self, data: bytes) -> None:
         """Pass input to the WebSocket, the fast path or uvicorn."""
-        self._heard_s = self.loop.time()
         if self._upgraded is not None:
             self._upgraded.data_received(data)
-        elif self._answered:
             return
-        elif self.start(data):
+        self._heard_s = self.loop.time()
+        if self._answered:
+            return
+        if self.start(data):
             self._stop_waiting()
         else:
             self._wait()

@@ -11,6 +11,7 @@ from collections import deque
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Delta, Reply
 from cluster.ids import NodeId, ShardId, Term
 from cluster.node.core.clients.streams import Streams
@@ -21,7 +22,7 @@ from cluster.node.core.peers.liveness import Heartbeat, HeartbeatReply, Liveness
 from cluster.shard.files.state import Files
 from cluster.shard.messages.divergence import HealedItem
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
-from cluster.shard.messages.ready import ITSELF, NOBODY, AnswerItem, RaftItem, RaftLaneItem, ReadyBuilder, ResetItem
+from cluster.shard.messages.ready import ITSELF, NOBODY, AnswerItem, RaftItem, RaftLaneItem, ReadyBuilder, ResetItem, StreamKey
 from cluster.shard.storage.engine import Batch
 
 
@@ -179,21 +180,21 @@ class Outbox:
         turn.replies.pop(NOBODY, None)
         turn.replies.pop(ITSELF, None)
         for earlier in turn.earlier:
-            for stream, deltas in earlier.items():
-                self._answer(stream, deltas, [], turn, now_ms)
-        for stream, deltas in turn.deltas.items():
-            self._answer(stream, deltas, turn.replies.pop(stream, []), turn, now_ms)
-        for stream, replies in turn.replies.items():
-            self._answer(stream, [], replies, turn, now_ms)
+            self._answer(earlier, {}, turn, now_ms)
+        self._answer(turn.deltas, turn.replies, turn, now_ms)
+        if turn.replies:
+            self._answer({stream: [] for stream in turn.replies}, turn.replies, turn, now_ms)
 
     def _answer(
-        self, stream: tuple[NodeId, int], deltas: list[Delta], replies: list[Reply], turn: ReadyBuilder, now_ms: float
+        self, deltas: dict[StreamKey, list[Delta]], replies: dict[StreamKey, list[Reply]], turn: ReadyBuilder, now_ms: float
     ) -> None:
-        node, number = stream
-        if node == self._node:
-            self._streams.handle_responses(number, node, deltas, replies, now_ms)
-        else:
-            turn.send_now(node, AnswerItem(number, deltas, replies))
+        """Answer the streams in `deltas`, and remove them from `replies`."""
+        for stream, own_deltas in deltas.items():
+            node, number = stream
+            if node == self._node:
+                self._streams.handle_responses(number, node, own_deltas, replies.pop(stream, NO_ITEMS), now_ms)
+            else:
+                turn.send_now(node, AnswerItem(number, own_deltas, replies.pop(stream, [])))
 
 
 def _is_vouched_by(item: RaftLaneItem, shard: ShardId) -> bool:

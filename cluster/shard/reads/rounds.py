@@ -16,7 +16,7 @@ Encoded = tuple[bool, Payload] | Failure
 """(reset, body) of a delta, or the failure that ends the watch because its view is too large."""
 
 
-class DeltaKey(msgspec.Struct, frozen=True):
+class DeltaKey(msgspec.Struct, frozen=True, gc=False):
     """The cache key for the body of a viewer's next delta. Viewers with equal keys share that body.
 
     The encoder receives this key instead of the viewer, so the body cannot depend on anything that the key omits.

@@ -132,6 +132,7 @@ def test_a_read_runs_to_its_end_if_no_further_document_may_become_busy(reads, ca
 
 def test_a_round_that_has_begun_is_deferred_when_a_read_of_its_document_pauses(reads, monkeypatch):
     monkeypatch.setattr("cluster.shard.reads.fanout.VIEWERS_AT_ONCE", 1)
+    monkeypatch.setattr("cluster.shard.reads.fanout.ROOM_VIEWERS_MAX", 1)
     fanout = reads.replica.fanout
     for watch in range(2):
         with PAUSED_WORK.finishing():

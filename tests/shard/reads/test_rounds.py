@@ -27,8 +27,7 @@ def watch(shard, numbers, key="a", **more):
 
 def change(shard, *commands):
     """Apply an entry without serving its viewers, and return its turn without the replies."""
-    for live in shard.commit(commands, turn := ReadyBuilder(), awaited=False):
-        shard.fanout.note_change(live)
+    shard.fanout.note_changes(shard.commit(commands, turn := ReadyBuilder(), awaited=False))
     return turn
 
 
@@ -51,6 +50,7 @@ def defer_round(viewers):
 @pytest.mark.parametrize(("kind", "slices"), [("plain", [2, 2, 1]), ("large", [1] * 5), ("computed", [1] * 5)])
 def test_a_round_without_time_serves_a_fixed_number_of_viewers_per_turn(kind, slices, monkeypatch):
     monkeypatch.setattr(fanning, "VIEWERS_AT_ONCE", 2)
+    monkeypatch.setattr(fanning, "ROOM_VIEWERS_MAX", 4)
     shard = Authored(COUNTER, "a") if kind == "computed" else Disk("a")
     watch(shard, range(1, 6))
     change(shard, shard.message("a", "put", number=1) if kind == "computed" else shard.add("a", 1))
@@ -61,6 +61,31 @@ def test_a_round_without_time_serves_a_fixed_number_of_viewers_per_turn(kind, sl
         shard.fanout.flush(turn := ReadyBuilder(), lambda: True)
         assert len(list_served(turn)) == count
         assert {shard.fanout.unfinished, shard.fanout.owes, shard.fanout.unserved, not shard.fanout.at_rest} == {left > 0}
+
+
+def test_small_rooms_are_served_whole_until_the_time_is_up(monkeypatch):
+    monkeypatch.setattr(fanning, "VIEWERS_AT_ONCE", 3)
+    shard = Disk("abc")
+    for first, key in ((1, "a"), (3, "b"), (5, "c")):
+        watch(shard, [first, first + 1], key)
+    turn = change(shard, *[shard.add(key, 1) for key in "abc"])
+
+    shard.fanout.flush(turn, lambda: True)
+    assert (list_served(turn), shard.fanout.unfinished) == ([1, 2, 3, 4], True)
+    shard.fanout.flush(turn, lambda: True)
+    assert (list_served(turn), shard.fanout.unfinished) == ([1, 2, 3, 4, 5, 6], False)
+
+
+def test_a_viewer_shares_no_delta_once_its_rights_may_have_changed(monkeypatch):
+    shard, turn = Disk("a"), ReadyBuilder()
+    watch(shard, [1])
+    shard.fanout.open(shard.live("a"), ("n1", 2), 1, Principal("bob", "acme"), None, 0, turn)
+    turn = change(shard, shard.add("a", 1))
+    monkeypatch.setattr(type(shard.live("a").instance), "rights_revision", 7)
+    monkeypatch.setattr(type(shard.live("a").instance), "admits", lambda instance, who: who == ALICE)
+
+    shard.fanout.flush(turn)
+    assert [delta.failure and delta.failure.reason for (delta,) in turn.deltas.values()] == [None, "PERMISSION_DENIED"]
 
 
 @pytest.mark.parametrize(("room_max", "is_large", "served"), [(3, False, [1, 2, 3, 4]), (2, False, [1, 3]), (3, True, [1, 3])])

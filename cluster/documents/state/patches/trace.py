@@ -21,7 +21,15 @@ from cluster.documents.paced_values import in_order
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, SPLICE, Changes, Path, Write
 from cluster.documents.state.node import snapshot
 from cluster.documents.state.patches.alignment import Alignment
-from cluster.documents.state.patches.differences import ObjectChange, array_patch, diff_at, part_type, splice, text_patch
+from cluster.documents.state.patches.differences import (
+    ObjectChange,
+    array_patch,
+    diff_at,
+    part_type,
+    replacement,
+    splice,
+    text_patch,
+)
 from cluster.documents.state.patches.patch import Patch, encode, pointer
 from cluster.documents.state.patches.piece_table import NEW, PieceTable, Run
 from cluster.documents.state.types import KeyType, StateType
@@ -64,12 +72,17 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
             if path[0] == field:
                 if operation != REPLACE or kind is None or not kind.leaf:
                     return None
-                assigned[path] = (operation, path, kind, plain, assigned[path][-1]) if path in assigned else write
+                first = assigned.setdefault(path, write)
+                if first is not write:
+                    assigned[path] = (operation, path, kind, plain, first[-1])
     patch: Patch = []
     for _, path, kind, plain, old in map(assigned.__getitem__, in_order(assigned)):
         if int in map(type, path):
             return None  # array elements must be aligned
-        patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
+        if kind.plain_is_value and old != plain:  # unequal values have different JSON, so the old one's is not needed
+            patch += replacement(path, kind.plain_to_json(plain))
+        else:
+            patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
     return patch
 
 
