@@ -24,6 +24,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batching.builder import CommandBuilder
 from cluster.shard.system import balances as payments
 from cluster.tools.transfer import restoring
 
@@ -61,7 +62,7 @@ def failures_not_withdrawn(patch: Patch) -> None:
 
 @mutant("a message to old code runs although the upgrade before it has failed", only("restamps"), checker="suspension")
 def old_code_serves(patch: Patch) -> None:
-    patch.set(Batcher, "_check_served", lambda batcher, live, operation: None)
+    patch.set(CommandBuilder, "_check_served", lambda builder, live, operation: None)
 
 
 @mutant("a thawed document keeps the epoch in which it was frozen", only("thaws", faults=[faults.Divergence]), checker="thaws")
@@ -96,7 +97,7 @@ def payment_replaces_the_balance(patch: Patch) -> None:
 @mutant("leaders do not log the limits of a space", only("drawn"), checker="settings")
 def limits_not_logged(patch: Patch) -> None:
     def encode(batcher: Batcher, commands: list[LogCommand], *arguments: Any) -> bytes:
-        known = batcher.metadata.settings
+        known = batcher.builder.metadata.settings
         limits, known.limits = known.limits, {}
         try:
             entry: bytes = original(batcher, commands, *arguments)

@@ -10,7 +10,7 @@ from cluster.documents.execution import instance
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
 from cluster.shard.model.link_freshness import AccessChecks, LinkFreshness
-from cluster.shard.proposals import batcher
+from cluster.shard.proposals.batching import builder
 from cluster.shard.proposals.links import Links
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.subscribers import Subscribers
@@ -27,7 +27,7 @@ def first_read_trusts_the_copy(patch: Patch) -> None:
 
 @mutant("the first command after loading does not wait for the links", case="linked gate/deletion/healthy/restarted")
 def first_command_trusts_the_copy(patch: Patch) -> None:
-    patch.set(batcher, "_READS_LINKS", frozenset())
+    patch.set(builder, "_READS_LINKS", frozenset())
 
 
 @mutant("only the links that the gate reads are confirmed", case="linked row policy/new watch/healthy/evicted")

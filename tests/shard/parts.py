@@ -23,7 +23,7 @@ from cluster.shard.files.state import Files
 from cluster.shard.files.uploads import Uploads
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.model.code.deployments import Space
+from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
@@ -38,7 +38,8 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.damage import Damage
 from cluster.shard.persistence.eviction import evict
 from cluster.shard.persistence.housekeeping import housekeep
-from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
+from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batching.dependencies import BatcherDependencies
 from cluster.shard.proposals.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies
@@ -217,3 +218,10 @@ def with_tally(**options: Any) -> Parts:
     parts = Parts(**options)
     parts.apply(parts.create("a"))
     return parts
+
+
+def deployed(parts: Parts, bundle: bytes) -> None:
+    """Deploy other code."""
+    parts.store_code(bundle)
+    timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
+    parts.metadata.absorb(ClusterMetadata(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))

@@ -15,6 +15,7 @@ from cluster.shard import read_server
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batching.builder import CommandBuilder
 from cluster.shard.proposals.connections import Connections
 from cluster.shard.proposals.leader_tasks import LeaderTasks
 from cluster.shard.proposals.outbox_relay import OutboxRelay
@@ -125,7 +126,7 @@ def test_reads_of_a_missing_document_wait_for_its_creation(replica, ending, reas
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
     monkeypatch.setattr(TallyProgram, "check", lambda program, channel, payload: payload)
     if ending == "code missing":
-        monkeypatch.setattr(Batcher, "creates_missing", raising(CodeMissing("fetching")))
+        monkeypatch.setattr(CommandBuilder, "creates_missing", raising(CodeMissing("fetching")))
     replica.submit(NEAR, [make(1, Kind.READ, "x"), make(2, Kind.READ, "x")])
     turn = take_turn(replica)
     if ending == "created":
@@ -233,7 +234,7 @@ def test_a_read_that_awaits_commands_resumes_when_an_entry_is_applied(replica, m
     with monkeypatch.context() as patch:
         patch.setattr(FIBERS, "enabled", True)
         reads.run(ReadyBuilder(), caught_up=True, has_commands=lambda name: True)
-    assert (reads.awaits_commands(document), reads.runnable) == (True, False)
+    assert (document in reads.awaiting_commands, reads.runnable) == (True, False)
 
     replica.read_server.on_applied(SimpleNamespace(commands=[]), [], ReadyBuilder())
     assert reads.runnable

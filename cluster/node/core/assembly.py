@@ -53,7 +53,7 @@ from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.budget import CacheBudget
-from cluster.shard.proposals.batcher import BatcherDependencies
+from cluster.shard.proposals.batching.dependencies import BatcherDependencies
 from cluster.shard.proposals.connections import GRACE_MS
 from cluster.shard.reads.reader import ReaderDependencies
 from cluster.shard.reads.viewers import DEFAULT_GROUP_LIMITS, WatchGroupLimits

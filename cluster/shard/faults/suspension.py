@@ -67,6 +67,16 @@ def suspends(live: LiveDocument, metadata: MetadataCache, programs: ProgramCache
         return True
 
 
+def is_standing(live: LiveDocument, metadata: MetadataCache) -> bool:
+    """Return whether a document's code may serve, as far as that depends only on the code and the space."""
+    return (live.id.space, live.code_hash) in metadata.standing and not metadata.suspends(live.program)
+
+
+def is_impaired(live: LiveDocument) -> bool:
+    """Return whether a document's own past may keep it from serving, although its code `is_standing`."""
+    return bool(live.upgrade_failed or live.frozen or live.overdue_ms)
+
+
 def refusal(
     live: LiveDocument, metadata: MetadataCache, programs: ProgramCache, principal: str = "", channel: str | None = ""
 ) -> ClusterError | None:
@@ -77,12 +87,11 @@ def refusal(
     principal: the caller, or empty for the leader's own commands.
     channel: the name of the message, or None if the operation may call any handler.
     """
-    is_old = metadata.suspends(live.program)
     has_links = live.instance is not None and live.instance.links is not None
-    is_unusual = is_old or has_links or live.upgrade_failed or live.frozen or live.overdue_ms
-    if not is_unusual and (live.id.space, live.code_hash) in metadata.standing:
-        return None  # nearly every write ends here
+    if not (has_links or is_impaired(live)) and is_standing(live, metadata):
+        return None
 
+    is_old = metadata.suspends(live.program)
     try:
         is_suspended = is_old or _is_refused(_changed_outlets(live, metadata, programs), live, channel)
         if not is_suspended and not _has_exposed_links(live, metadata, programs):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable
+from collections.abc import Callable, Collection, Container, Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -84,6 +84,7 @@ class Clearances:
 
     viewers_wait: returns what a document's commands must wait for, if its viewers have not been served.
     run_wait: the same, if it is busy or about to be. A command that reached a busy document would stop the whole shard's apply.
+    obstacles: returns the collections of documents for which those two may return a wait. They are not asked about others.
     jobs: the number of background commands that are not proposed yet, and since when clients wait behind them, by document.
     backlog: the number of those commands by space.
     """
@@ -93,6 +94,7 @@ class Clearances:
         "_expected_ms",
         "_grant",
         "_now_ms",
+        "_obstacles",
         "_run_wait",
         "_scheduler",
         "_slow",
@@ -108,7 +110,9 @@ class Clearances:
         shard: ShardId,
         viewers_wait: Callable[[Name], Wait | None],
         run_wait: Callable[[Name], Wait | None] | None = None,
+        obstacles: Callable[[], Iterable[Collection[Name]]] = tuple,
     ) -> None:
+        self._obstacles = obstacles
         self._run_wait = run_wait
         self._slow: set[Name] = set()
         """The documents with an expensive command in flight, if commands can pause."""
@@ -119,7 +123,8 @@ class Clearances:
         self.backlog: Counter[str] = Counter()
         self._now_ms = 0.0
         self._grant = Grant()
-        self._waits: dict[tuple[Name, str], Wait] = {}
+        self._waits: dict[Name, dict[str, Wait]] = {}
+        """What the senders of each document wait for in this step."""
         self._expected_ms = 0.0
         """The highest expected cost among the runs that were checked for the current command."""
 
@@ -159,8 +164,18 @@ class Clearances:
         urgent: whether it may be the remedy for the document's slow views, so that it must not wait for them.
         """
         self._expected_ms = 0.0
+        if job or is_in_any(name, self.obstacles()):
+            self.check_obstacles(name, principal, job=job, urgent=urgent)
+        self.check_implied(name, principal, kind, channel)
+
+    def obstacles(self) -> list[Collection[Name]]:
+        """Return the collections of documents for which a client's command needs `check_obstacles`."""
+        return list(filter(None, (self._waits, self.jobs, self._slow, *self._obstacles())))
+
+    def check_obstacles(self, name: Name, principal: str, *, job: bool = False, urgent: bool = False) -> None:
+        """The part of `check` that does not depend on the handler."""
         now_ms = self._now_ms
-        if self._waits and (wait := self._waits.get((name, principal))) is not None:
+        if name in self._waits and (wait := self._waits[name].get(principal)) is not None:
             raise MustWait(wait)  # the commands of one sender stay in order
         if job:
             if (until_ms := self._scheduler.backoffs.until_ms(name, principal)) > now_ms:
@@ -175,7 +190,6 @@ class Clearances:
                 raise self.must_wait(name, principal, wait)
         if not urgent and (wait := self._viewers_wait(name)) is not None:
             raise self.must_wait(name, principal, wait)
-        self.check_implied(name, principal, kind, channel)
 
     def check_implied(self, name: Name, principal: str, kind: int, channel: str = "") -> None:
         """Like `check`, for an upgrade or creation that must precede the command that was just checked."""
@@ -191,7 +205,7 @@ class Clearances:
 
     def must_wait(self, name: Name, principal: str, wait: Wait) -> MustWait:
         """Return the error for a command that must wait, and make its sender's later commands wait behind it."""
-        self._waits[name, principal] = wait
+        self._waits.setdefault(name, {})[principal] = wait
         return MustWait(wait)
 
     def start(self, command: LogCommand) -> HandlerCost | None:
@@ -212,13 +226,10 @@ class Clearances:
             self._scheduler.lane.note_cheap((command.space, command.key), self._now_ms)
         return cost
 
-    def repeat(self, cost: HandlerCost) -> bool:
-        """Count a command that differs from the last one only in its payload, if the window has room."""
-        if cost.in_flight >= cost.window:
-            return False
-        cost.in_flight += 1
-        self._grant.runs[cost] += 1
-        return True
+    def repeat(self, cost: HandlerCost, runs: int) -> None:
+        """Count further runs of a cheap handler that this step has started. Its window must have room for them."""
+        cost.in_flight += runs
+        self._grant.runs[cost] += runs
 
     def finish(self, grant: Grant, *, applied: bool) -> None:
         """Return the clearances of entries that were applied or dropped."""

@@ -18,7 +18,7 @@ from cluster.errors import InvalidPayload, TooLarge
 from cluster.foundation.session.operations import Failure, Operation, Reply
 from cluster.ids import DocumentId, Principal
 from cluster.shard.apply.answers import Origin
-from cluster.shard.apply.upgrades import QUORUM_WAIT_MS, Upgrades
+from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.code.deployments import Deployment, Space
@@ -186,9 +186,8 @@ class Shard(TallyLoader):
         before.save_all()
         self.parts = Parts(before.engine, loader=self)
         clock = itertools.count(0.0, QUORUM_WAIT_MS).__next__  # the leader waits for reports once
-        self.parts.batcher.upgrades = Upgrades(
-            self.parts.metadata, self.parts.programs, lambda code: self.compiled or code != _NATIVE, clock
-        )
+        self.parts.batcher.upgrades._compiled = lambda code: self.compiled or code != _NATIVE
+        self.parts.batcher.upgrades._clock = clock
         self.compiled = False
         self.parts.index, self.parts.now_ms = before.index, before.now_ms
         self._learn(max(1, len(self.spaces) - behind))

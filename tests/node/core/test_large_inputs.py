@@ -7,8 +7,10 @@ from cluster.documents.deploy import bundle
 from cluster.documents.fibers import FIBERS
 from cluster.foundation.session.operations import Kind
 from cluster.shard.model.entries import CommandKind
-from cluster.shard.proposals import admission, batcher, proposer, validations
-from cluster.shard.proposals.batcher import ENTRY_MS, Batcher
+from cluster.shard.proposals import admission, proposer
+from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.proposals.batching import builder, validations
+from cluster.shard.proposals.batching.open_entry import ENTRY_MS
 from cluster.shard.scheduling.slow_lane import ACTIVE_MS
 from tests.documents.pauses import pausing
 from tests.node.core.alarm_cluster import authored
@@ -131,7 +133,7 @@ def test_a_validation_ends_when_its_operation_leaves_the_queue(sheets, monkeypat
 
 @pytest.mark.parametrize(("rows", "is_valid"), [(ROWS, True), ([*ROWS, {}], False)])
 def test_a_costly_message_is_validated_with_pauses_before_it_creates_its_document(sheets, monkeypatch, rows, is_valid):
-    monkeypatch.setattr(batcher, "is_costly", lambda *_: True)
+    monkeypatch.setattr(builder, "is_costly", lambda *_: True)
     number = sheets.load("new", rows)
     assert (len(FIBERS.paused), sheets.sizes("b")) == (1, [])
     sheets.holds = False

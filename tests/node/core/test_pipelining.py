@@ -80,7 +80,7 @@ def test_a_rejection_waits_for_the_uncommitted_commands_that_make_the_command_va
 def test_a_batch_never_follows_an_uncommitted_entry_of_another_kind():
     world, client = far_apart()
     replica = client.node.core.replicas[world.shard_of("a")]
-    command = replica.proposer.batcher._command(client.operation(Kind.SEND, "a", "add"))
+    command = replica.proposer.batcher.builder.build(client.operation(Kind.SEND, "a", "add"))
     index = replica.proposer.propose_now([command], world.now_ms, client.node.core.context.turn)
     client.submit(Kind.SEND, "a", "add")
     world.run_until(lambda: replica.raft.last_index > index)

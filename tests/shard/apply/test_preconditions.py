@@ -285,13 +285,13 @@ def test_the_leader_checks_the_document_only_in_a_dry_run(parts: Parts) -> None:
         ),
     ]:
         operation = parts.operation(kind, "a", RESTORE_CHANNEL, json.encode(order))
-        assert error_of(draft, parts.batcher, operation) is None
+        assert error_of(draft, parts.batcher.builder, operation) is None
         operation.dry_run = 1
-        assert error_of(draft, parts.batcher, operation) is error
+        assert error_of(draft, parts.batcher.builder, operation) is error
 
 
 def test_an_answer_has_an_ask_and_either_a_value_or_a_refusal(parts: Parts) -> None:
     valid = [{"ask": "a", "value": 1}, {"ask": "a", "refused": "no"}]
     for given in [*valid, valid[0] | valid[1], {"ask": "a"}, {"ask": 1, "value": 1}, {"ask": "a", "refused": 1}]:
-        error = error_of(drafts.answer, parts.batcher, parts.operation(Kind.ANSWER, "a", "", json.encode(given)))
+        error = error_of(drafts.answer, parts.batcher.builder, parts.operation(Kind.ANSWER, "a", "", json.encode(given)))
         assert error is (None if given in valid else errors.InvalidPayload)

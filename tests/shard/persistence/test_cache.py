@@ -314,7 +314,7 @@ def test_a_state_that_does_not_load_is_corruption() -> None:
             parts.metadata,
             parts.usage,
             parts.traces,
-            parts.batcher.admits_recipient,
+            parts.batcher.builder.admits_recipient,
             int,
             lambda live: False,
         )._available(("tally", "bob@acme"), _Queue(OrderedDict(a=None)), parts.cache.begin_slice()),

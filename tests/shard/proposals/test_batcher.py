@@ -38,8 +38,6 @@ from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.map.map import bootstrap
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder
-from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.model.code.deployments import Deployment, Space
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
@@ -55,9 +53,12 @@ from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.persistence import slice_budget
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
 from cluster.shard.proposals import batcher
-from cluster.shard.proposals.batcher import BYTES_OF_VALUE, ENTRIES_AT_ONCE, Batcher
+from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
+from cluster.shard.proposals.batching import builder, open_entry, payloads
+from cluster.shard.proposals.batching.builder import CommandBuilder
+from cluster.shard.proposals.batching.payloads import BYTES_OF_VALUE
+from cluster.shard.proposals.batching.validations import Inputs, Validations
 from cluster.shard.proposals.remote_policies.commands import with_verdicts
-from cluster.shard.proposals.validations import Inputs, Validations
 from cluster.shard.scheduling.clearances import Clearances, Job, MustWait, Wait
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
@@ -65,18 +66,11 @@ from tests.documents.pauses import pausing
 from tests.node.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.node.core.world import failure_of
 from tests.shard.lone_replica import raising
-from tests.shard.parts import SHARD, STREAM, TALLY, Parts, with_tally
+from tests.shard.parts import SHARD, STREAM, TALLY, Parts, deployed, with_tally
 
 
 def ready() -> Parts:
     return with_tally()
-
-
-def deployed(parts: Parts, bundle: bytes) -> None:
-    """Deploy other code."""
-    parts.store_code(bundle)
-    timeline = (Deployment(TALLY, 1, "operator@moot", 0), Deployment(bundle_hash(bundle), 2, "operator@moot", 0))
-    parts.metadata.absorb(ClusterMetadata(2, None, (Space("tally", bundle_hash(bundle), 2, "operator@moot", 0, timeline),)))
 
 
 def test_payloads_are_stored_canonically_and_with_the_code_that_they_were_checked_against() -> None:
@@ -245,7 +239,7 @@ def test_messages_after_a_creation_in_flight_are_checked_against_its_code() -> N
         parts.operation(Kind.CREATE, "b"), parts.operation(Kind.SEND, "b", "add", b'{"amount":2}')
     )
     assert (refused, created.kind, sent.kind) == ([], CommandKind.CREATE, CommandKind.SEND)
-    parts.batcher.forget_creating("tally", "b")
+    parts.batcher.builder.creations.forget(("tally", "b"))
     refused, _ = parts.make_entries(parts.operation(Kind.SEND, "b", "add", b'{"amount":2}'))
     assert len(refused) == 1
 
@@ -626,9 +620,9 @@ def test_an_invalid_message_does_not_get_the_response_to_another_one_with_its_nu
 
 def test_a_large_answer_from_a_principal_without_an_ask_is_not_decoded() -> None:
     parts = ready()
-    parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES - 1)))
+    parts.batcher.builder.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES - 1)))
     with pytest.raises(AskClosed):
-        parts.batcher.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES)))
+        parts.batcher.builder.check_asked(parts.operation(Kind.ANSWER, "a", payload=bytes(SMALL_BYTES)))
 
 
 def test_an_invalid_answer_reveals_nothing_to_a_principal_without_an_ask() -> None:
@@ -639,11 +633,11 @@ def test_an_invalid_answer_reveals_nothing_to_a_principal_without_an_ask() -> No
 def test_a_gate_that_reads_unconfirmed_links_cannot_admit_a_recipient_yet(monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
     live, freshness = parts.live("a"), parts.checks.get_freshness()
-    assert [parts.batcher.admits_recipient(live, who) for who in ("alice@acme", "eve@outside")] == [True, False]
+    assert [parts.batcher.builder.admits_recipient(live, who) for who in ("alice@acme", "eve@outside")] == [True, False]
 
     links = SimpleNamespace(uses=LinkUses(gate=frozenset([".card"])), wanted={".card/x": None})
     monkeypatch.setattr(TallyInstance, "links", links)
-    assert (parts.batcher.admits_recipient(live, "alice@acme"), freshness.asking) == (None, {live.id})
+    assert (parts.batcher.builder.admits_recipient(live, "alice@acme"), freshness.asking) == (None, {live.id})
 
 
 def test_a_message_waits_for_the_links_that_its_new_code_reads(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -692,7 +686,7 @@ def test_an_exhausted_balance_admits_only_duplicates(monkeypatch: pytest.MonkeyP
 def test_a_deletion_does_not_wait_for_slow_viewers_but_a_message_does() -> None:
     parts = ready()
     message, deletion = parts.operation(Kind.SEND, "a", "add"), Operation(2, Kind.DELETE, "tally", "a", "root@acme")
-    clearances = Clearances(Scheduler(), SHARD, Wait)
+    clearances = Clearances(Scheduler(), SHARD, Wait, obstacles=lambda: [{("tally", "a")}])
     made = parts.batcher.make_entries([(STREAM, [message, deletion])], parts.now_ms, ReadyBuilder(), clearances=clearances)
     assert (made.waiting, made.entries[0][1]) == ([(STREAM, message, Wait(("tally", "a")))], [(STREAM, 2)])
 
@@ -708,7 +702,7 @@ def test_a_message_that_causes_an_upgrade_replaces_its_queued_job() -> None:
 @pytest.mark.parametrize(("spare", "left"), [(0, 1), (1, 0)])
 def test_the_values_of_a_payload_are_estimated_from_its_separators_and_its_size(spare: int, left: int, monkeypatch) -> None:
     payload = b'{"x":[1,2]}'.ljust(SMALL_BYTES)
-    monkeypatch.setattr("cluster.shard.proposals.batcher.DECODED_AT_ONCE", 3 + SMALL_BYTES // BYTES_OF_VALUE + spare)
+    monkeypatch.setattr(payloads, "DECODED_AT_ONCE", 3 + SMALL_BYTES // BYTES_OF_VALUE + spare)
     parts = ready()
     operations = [parts.operation(Kind.SEND, "a", "add", payload), parts.operation(Kind.SEND, "a", "add")]
     assert len(parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder()).left) == left
@@ -717,11 +711,11 @@ def test_the_values_of_a_payload_are_estimated_from_its_separators_and_its_size(
 def accept_any_payload(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make every kind of command, and every channel, valid with any payload."""
 
-    def draft(leader: Batcher, operation: Operation) -> Draft:
+    def draft(leader: CommandBuilder, operation: Operation) -> Draft:
         return Draft(operation.channel, operation.payload, TALLY)
 
     kinds = {kind: SimpleNamespace(asked=(None, draft)) for kind in ASKED.values() if kind != CommandKind.SEND}
-    monkeypatch.setattr("cluster.shard.proposals.batcher.KINDS", {**KINDS, **kinds})
+    monkeypatch.setattr(builder, "KINDS", {**KINDS, **kinds})
     monkeypatch.setattr(TallyProgram, "check", lambda program, channel, payload: payload)
 
 
@@ -768,10 +762,11 @@ def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, cal
 
     parts, files = ready(), Mock(**{f"{each}.side_effect": UploadLost(each) for each in ("check", "copy")})
     accept_any_payload(monkeypatch)
-    monkeypatch.setattr(Batcher, "_files", files)
-    monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: payload)
+    monkeypatch.setattr(CommandBuilder, "_files", files)
+    monkeypatch.setattr(builder, "copied_state", lambda kind, payload: payload)
     for function in "uploads_in", "files_of", "imports.uploads_of":
-        monkeypatch.setattr(f"cluster.shard.proposals.batcher.{function}", list_files)
+        monkeypatch.setattr(f"cluster.shard.proposals.batching.builder.{function}", list_files)
+    monkeypatch.setattr("cluster.shard.proposals.batching.series.uploads_in", list_files)
 
     replies, (commands,) = parts.make_entries(*[parts.operation(kind, "a", "add", each) for each in (b"{}", b'{"file":1}')])
     assert ([failure_of(reply).message for reply in replies], len(commands)) == (([call], 1) if call else ([], 2))
@@ -781,7 +776,7 @@ def test_a_command_is_logged_only_if_the_files_that_it_uses_are_stored(kind, cal
 def test_a_dry_run_of_a_copy_succeeds_without_an_entry(kind: Kind, is_logged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     parts = ready()
     accept_any_payload(monkeypatch)
-    monkeypatch.setattr("cluster.shard.proposals.batcher.copied_state", lambda kind, payload: b"")
+    monkeypatch.setattr(builder, "copied_state", lambda kind, payload: b"")
     operation = parts.operation(kind, "a")
     operation.dry_run = 1
     replies, entries = parts.make_entries(operation)
@@ -802,6 +797,8 @@ def test_similar_messages_share_one_check_unless_it_depends_on_the_payload(chann
     parts, check_links = ready(), Mock()
     accept_any_payload(monkeypatch)
     monkeypatch.setattr(TallyProgram, "link_uses", LinkUses(access=frozenset([".card"] * reads_links)))
+    monkeypatch.setattr(TallyInstance, "links", SimpleNamespace(corrections=lambda withheld: []))
+    monkeypatch.setattr("cluster.shard.faults.suspension.link_filter", lambda *_: None)
     monkeypatch.setattr(AccessChecks, "check_links", check_links)
     sends = [parts.operation(Kind.SEND, "a", channel, session=session) for session in (b"", b"", session_id(1))]
     _, (commands,) = parts.make_entries(*sends)
@@ -889,7 +886,7 @@ def test_the_gate_is_asked_before_a_large_message_is_decoded_even_after_a_small_
 def test_the_gate_is_not_asked_before_large_claims_are_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
     accept_any_payload(monkeypatch)
     claims = Operation(1, Kind.SEND, "tally", "a", "eve@outside", IDENTIFY_CHANNEL, payload_of(SMALL_BYTES))
-    assert ready().batcher.check_payload(claims, IDENTIFY_CHANNEL, TALLY) == claims.payload
+    assert ready().batcher.builder.check_payload(claims, IDENTIFY_CHANNEL, TALLY) == claims.payload
 
 
 def test_a_former_leader_keeps_no_refused_payload(decoded: list[int]) -> None:
@@ -911,14 +908,14 @@ def test_a_former_leader_keeps_no_refused_payload(decoded: list[int]) -> None:
     ],
 )
 def test_a_command_may_be_exactly_as_large_as_a_limit(limit: str, size: int, sizes: list[int], monkeypatch) -> None:
-    monkeypatch.setattr(batcher, limit, 300)
+    monkeypatch.setattr(batcher if limit == "ENTRY_BYTES_MAX" else builder, limit, 300)
     parts = ready()
     operations = [parts.operation(Kind.SEND, "a", "add"), parts.operation(Kind.SEND, "a", "refuse", payload_of(size))]
     assert list_sizes(make_batch(parts, *operations)) == sizes
 
 
 def test_a_step_makes_only_so_many_entries_of_slow_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(type(Scheduler().shares), "measured_ms", lambda *_: batcher.ENTRY_MS)
+    monkeypatch.setattr(type(Scheduler().shares), "measured_ms", lambda *_: open_entry.ENTRY_MS)
     parts = ready()
     parts.apply(parts.create("b"))
     operations = [parts.operation(Kind.SEND, key, "add") for key in "ab" * ENTRIES_AT_ONCE]
@@ -926,8 +923,8 @@ def test_a_step_makes_only_so_many_entries_of_slow_commands(monkeypatch: pytest.
 
 
 def test_the_defaults_of_a_payload_count_toward_the_values_of_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batcher, "DECODED_AT_ONCE", SMALL_BYTES)
-    monkeypatch.setattr(TallyProgram, "check_sent", lambda *_: payload_of(SMALL_BYTES * (batcher.BYTES_OF_DEFAULT + 1)))
+    monkeypatch.setattr(payloads, "DECODED_AT_ONCE", SMALL_BYTES)
+    monkeypatch.setattr(TallyProgram, "check_sent", lambda *_: payload_of(SMALL_BYTES * (payloads.BYTES_OF_DEFAULT + 1)))
     parts = ready()
     operation = parts.operation(Kind.SEND, "a", "add", payload_of(SMALL_BYTES))
     assert make_batch(parts, operation, operation).left == [(STREAM, [operation])]
@@ -985,9 +982,9 @@ def test_a_large_document_is_loaded_in_slices_only_if_its_message_can_wait(can_w
 
 def test_a_costly_message_to_a_missing_document_is_measured_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TallyProgram, "creates_missing", True)
-    monkeypatch.setattr(batcher, "DECODED_AT_ONCE", 100)
-    monkeypatch.setattr(batcher, "check_message", raising(TooLarge("too many defaults")))
-    monkeypatch.setattr(batcher, "is_costly", lambda *_: True)
+    monkeypatch.setattr(payloads, "DECODED_AT_ONCE", 100)
+    monkeypatch.setattr(builder, "check_message", raising(TooLarge("too many defaults")))
+    monkeypatch.setattr(builder, "is_costly", lambda *_: True)
     parts = ready()
     operation = parts.operation(Kind.SEND, "b", "add", MANY)
     assert make_batch(parts, operation, operation).left == [(STREAM, [operation])]
@@ -997,7 +994,7 @@ def test_a_costly_message_to_a_missing_document_is_measured_and_counted(monkeypa
 def test_a_large_answer_to_a_missing_document_is_not_decoded() -> None:
     parts = ready()
     with pytest.raises(AskClosed):
-        parts.batcher.check_asked(parts.operation(Kind.ANSWER, "never", payload=bytes(SMALL_BYTES)))
+        parts.batcher.builder.check_asked(parts.operation(Kind.ANSWER, "never", payload=bytes(SMALL_BYTES)))
 
 
 def test_an_entry_records_the_limits_of_its_own_spaces() -> None:

@@ -4,8 +4,8 @@ import pytest
 
 from cluster.documents.fibers import FIBERS
 from cluster.errors import TooLarge
-from cluster.shard.proposals import validations
-from cluster.shard.proposals.validations import Inputs, Validations, validate
+from cluster.shard.proposals.batching import validations
+from cluster.shard.proposals.batching.validations import Inputs, Validations, validate
 from tests.documents.pauses import pausing
 from tests.shard.lone_replica import raising
 from tests.shard.proposals.documents import make_operation

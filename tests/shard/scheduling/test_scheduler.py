@@ -36,7 +36,8 @@ class Node:
     def __init__(self, cpu_ms=math.inf):
         self.now_ms, self.views, self.served = 1_000.0, {}, []
         self.scheduler = Scheduler(clock=lambda: self.now_ms, turn_cpu_ms=lambda: cpu_ms)
-        self.clearances, self.reads = Clearances(self.scheduler, 1, self.views.get), ReadScheduler(self.scheduler, 1)
+        self.clearances = Clearances(self.scheduler, 1, self.views.get, obstacles=lambda: [self.views])
+        self.reads = ReadScheduler(self.scheduler, 1)
 
     def cost(self, kind=SEND, channel="add"):
         return self.scheduler.cost_of(handler_of("shop", kind, channel, ANN))
@@ -226,7 +227,7 @@ def test_a_full_window_reopens_with_its_entry_and_wakes_the_other_shards(applied
     cost = node.cost()
     cost.finish(node.now_ms, 1, applied=True)
     assert (node.check(), node.clearances.start(make_command())) == (None, cost)
-    assert (node.clearances.repeat(cost), node.clearances.repeat(cost)) == (True, False)
+    node.clearances.repeat(cost, 1)
     assert node.check(B, begin=False) == Wait(cost, cost=cost)
 
     cost.waiting = {1: None, 2: None}
@@ -426,16 +427,16 @@ def test_the_read_after_a_pause_waits_for_the_commands_of_its_document(ending, m
     node.reads.run(None, caught_up=True, has_commands=lambda name: True)
     assert (node.served, node.reads.deadline_ms) == (["a"], node.now_ms + IDLE_MS)
 
-    assert [node.reads.awaits_commands(each) for each in (A, B)] == [True, False]
+    assert [each in node.reads.awaiting_commands for each in (A, B)] == [True, False]
     node.reads.block(B)
     node.defer(B, 0.0)
-    assert not node.reads.awaits_commands(B)
+    assert B not in node.reads.awaiting_commands
 
     if ending == "applied":
         node.reads.note_applied()
     else:
         node.now_ms += IDLE_MS
-    assert (node.run(), node.reads.awaits_commands(A)) == (["a"], False)
+    assert (node.run(), A in node.reads.awaiting_commands) == (["a"], False)
 
 
 def test_a_read_stops_holding_back_commands_while_another_still_waits(monkeypatch):
@@ -451,7 +452,7 @@ def test_a_read_stops_holding_back_commands_while_another_still_waits(monkeypatc
     node.reads.note_applied()
     node.reads.block(A)
     node.reads.run(None, caught_up=True, has_commands=lambda name: True)
-    assert [node.reads.awaits_commands(each) for each in (A, B)] == [False, True]
+    assert [each in node.reads.awaiting_commands for each in (A, B)] == [False, True]
 
 
 def test_a_client_waits_for_the_queued_alarm_of_its_document_but_not_for_its_queued_upgrade():

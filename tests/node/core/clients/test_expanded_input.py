@@ -18,7 +18,7 @@ from cluster.node.core.peers.lanes import FRAME_BYTES_MAX
 from cluster.shard.apply.drafts import Draft
 from cluster.shard.apply.kinds import ASKED, KINDS
 from cluster.shard.model.entries import COMMAND_BYTES_MAX, SENDABLE_BYTES_MAX
-from cluster.shard.proposals import batcher
+from cluster.shard.proposals.batching import builder
 from tests.documents.conftest import loaded
 from tests.documents.wasm import program_bundles
 from tests.node.core.alarm_cluster import authored
@@ -241,8 +241,8 @@ def test_a_command_of_any_kind_that_fits_no_frame_is_rejected_alone(monkeypatch,
     def draft(leader, operation):
         return Draft("", bytes(2_001), b"") if operation.channel == "huge" else kind.asked[1](leader, operation)
 
-    monkeypatch.setattr(batcher, "COMMAND_BYTES_MAX", 2_000)
-    monkeypatch.setattr(batcher, "KINDS", {**KINDS, ASKED[asked]: dataclasses.replace(kind, asked=(asked, draft))})
+    monkeypatch.setattr(builder, "COMMAND_BYTES_MAX", 2_000)
+    monkeypatch.setattr(builder, "KINDS", {**KINDS, ASKED[asked]: dataclasses.replace(kind, asked=(asked, draft))})
     client = world.client(world.leader("a").name)
     before, after = (client.operation(Kind.SEND, "a", "add", {"amount": 1}) for _ in range(2))
     huge = client.operation(Kind(asked), "a", "huge")
@@ -255,7 +255,7 @@ def test_a_command_of_any_kind_that_fits_no_frame_is_rejected_alone(monkeypatch,
 @pytest.mark.slow
 def test_the_largest_command_is_replicated_beside_its_neighbors(sheets, frame_sizes, monkeypatch):
     world, _ = sheets
-    monkeypatch.setattr(batcher, "DECODED_AT_ONCE", 1 << 40)
+    monkeypatch.setattr("cluster.shard.proposals.batching.payloads.DECODED_AT_ONCE", 1 << 40)
     leader = world.leader("a", "sheets")
     client = world.client(leader.name)
     leader.skip_slow_start("load")

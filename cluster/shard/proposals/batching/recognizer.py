@@ -1,0 +1,133 @@
+"""Recognizes a payload that is already canonical, with a decoder that is built from the types of its handler's parameters.
+
+It only accepts. `Program.check_sent` decides on every other payload, and alone produces errors and conversions.
+
+Invariant: `Program.check_sent` returns an accepted payload unchanged, if it is smaller than `small_bytes`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import lru_cache, partial
+from types import GenericAlias
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
+from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES, decode, encode
+from cluster.documents.declaration.channels import Channel
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Program
+from cluster.documents.state.types import OptionalType, StateType
+from cluster.documents.state.values.dicts import DictType
+from cluster.documents.state.values.lists import ListType
+from cluster.documents.state.values.record import RecordType
+from cluster.documents.state.values.scalars import BoolType, EnumType, FloatType, IntType, LiteralType, StrType
+from cluster.documents.state.values.tuples import TupleType
+
+Recognizer = Callable[[bytes], bool]
+
+DEPTH_MAX: Final = 8
+TYPES_MAX: Final = 128
+"""The limits on the nesting and the number of a handler's types. A record may contain itself."""
+
+_SCALARS: Final[dict[type[StateType], Any]] = {
+    StrType: str,
+    BoolType: bool,
+    FloatType: float,
+    IntType: Annotated[int, msgspec.Meta(ge=-INTEGER_MAX, le=INTEGER_MAX)],
+}
+
+
+class _Unsupported(Exception):
+    """Raised for a type whose canonical values no decoder can tell from the others."""
+
+
+def recognizer_of(program: Program, channel: str) -> Recognizer:
+    """Return the function that tells whether a small payload for a channel is certain to be valid and canonical."""
+    if not isinstance(program, DocumentProgram):
+        return _accept_none
+    found = program.recognizers.get(channel)
+    if found is None:
+        declared = program.declaration.channels.get(channel)
+        if declared is None:  # it is not cached, because a client can send any name
+            return _accept_none
+        found = program.recognizers[channel] = _build(program, declared)
+    return found
+
+
+def _build(program: DocumentProgram, channel: Channel) -> Recognizer:
+    settings = program.settings
+    is_limited = settings.payload_bytes_max < SMALL_BYTES or settings.payload_depth_max < DEPTH_MAX
+    if is_limited or type(channel).canonical is not Channel.canonical:
+        return _accept_none
+
+    budget = iter(range(TYPES_MAX))
+    try:
+        members = tuple((each.name, _annotation(each.type, 1, budget), each.required) for each in channel.parameters)
+    except _Unsupported:
+        return _accept_none
+    recognizer = _round_trips(_struct(members))
+    if paths := safe_integers_of(channel.function):
+        return partial(_has_safe_integers, recognizer, paths)
+    return recognizer
+
+
+def _annotation(kind: StateType, depth: int, budget: Iterator[int]) -> Any:
+    """Return the msgspec type of a state type's canonical values. A subclass may be stricter, so classes must match exactly.
+
+    depth: the number of arrays and objects around the value.
+    """
+    if depth > DEPTH_MAX or next(budget, None) is None:
+        raise _Unsupported
+    if type(kind) in _SCALARS:
+        return _SCALARS[type(kind)]
+    if type(kind) is OptionalType:
+        return _annotation(kind.inner, depth, budget) | None
+    if type(kind) is EnumType:
+        return Literal[tuple(kind.members)]
+    if type(kind) is LiteralType and all(type(option) is str for option in kind.options.values()):
+        return Literal[tuple(kind.options.values())]
+
+    if type(kind) is ListType or type(kind) is TupleType:
+        return GenericAlias(list, _annotation(kind.item, depth + 1, budget))
+    if type(kind) is DictType and type(kind.key) is StrType:
+        return GenericAlias(dict, (str, _annotation(kind.value, depth + 1, budget)))
+    if type(kind) is RecordType and kind.fields:  # the canonical form has every field, even one with a default
+        return _struct(tuple((name, _annotation(each, depth + 1, budget), True) for name, each in kind.fields.items()))
+    raise _Unsupported
+
+
+@lru_cache(4096)
+def _struct(members: tuple[tuple[str, Any, bool], ...]) -> type[msgspec.Struct]:
+    """Return the class of objects with these members, each as (name, type, whether it is required).
+
+    Only a full garbage collection frees a class, so all code with the same members shares one.
+    """
+    fields = []
+    for number, (name, annotation, is_required) in enumerate(members):
+        options: dict[str, Any] = {} if is_required else {"default": msgspec.UNSET}
+        fields.append((f"member{number}", annotation, msgspec.field(name=name, **options)))
+    return msgspec.defstruct("Members", fields, kw_only=True, forbid_unknown_fields=True, gc=False)
+
+
+def _round_trips(members: type[msgspec.Struct]) -> Recognizer:
+    """Return the recognizer of a class. Bytes that survive decoding and encoding have no other order, spacing or spelling."""
+    decode_members = msgspec.json.Decoder(members).decode
+
+    def is_canonical(payload: bytes) -> bool:
+        try:
+            return encode(decode_members(payload)) == payload
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return False
+
+    return is_canonical
+
+
+def _has_safe_integers(is_canonical: Recognizer, paths: tuple[str, ...], payload: bytes) -> bool:
+    return is_canonical(payload) and not unsafe_integer(paths, decode(payload))
+
+
+def _accept_none(payload: bytes) -> bool:
+    return False
