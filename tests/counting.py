@@ -42,18 +42,32 @@ def count_lines(call: Callable[[], object]) -> int:
     return lines
 
 
-@contextmanager
-def counted_instructions() -> Iterator[Counter[CodeType]]:
-    """Count the bytecode instructions of the functions that this thread calls within the block."""
-    counts: Counter[CodeType] = Counter()
+def _instruction_counter() -> tuple[Callable[..., Any], Callable[[], int]]:
+    """Return a trace function for the frames of one function, and a function that returns its count."""
+    total = 0
 
     def trace(frame: FrameType, event: str, argument: object) -> Any:
-        if event == "call":
-            frame.f_trace = trace  # Python 3.13 reports instructions only for a frame that is already traced
-            frame.f_trace_lines, frame.f_trace_opcodes = False, True
-        elif event == "opcode":
-            counts[frame.f_code] += 1
+        nonlocal total
+        if event == "opcode":
+            total += 1
         return trace
+
+    return trace, lambda: total
+
+
+@contextmanager
+def counted_instructions() -> Iterator[Counter[CodeType]]:
+    """Count the bytecode instructions of the functions that this thread calls within the block. They are known after it."""
+    counts: Counter[CodeType] = Counter()
+    counters: dict[int, tuple[CodeType, Callable[..., Any], Callable[[], int]]] = {}  # hashing a code object is slow
+
+    def trace(frame: FrameType, event: str, argument: object) -> Any:
+        code = frame.f_code
+        if id(code) not in counters:
+            counters[id(code)] = (code, *_instruction_counter())
+        frame.f_trace = counters[id(code)][1]  # Python 3.13 reports instructions only for a frame that is already traced
+        frame.f_trace_lines, frame.f_trace_opcodes = False, True
+        return frame.f_trace
 
     sys._getframe().f_trace_opcodes = True  # Python 3.12 reports them only if a frame asked before tracing began
     outer = sys.gettrace()
@@ -63,3 +77,5 @@ def counted_instructions() -> Iterator[Counter[CodeType]]:
             yield counts
         finally:
             sys.settrace(outer)
+            for code, _, total in counters.values():
+                counts[code] += total()

@@ -51,9 +51,15 @@ async def call(
 
 
 def _blocks(start: Metadata, end: Metadata) -> Iterator[bytes]:
-    """The header blocks of one connection. The first fills the HPACK table, and all others refer to it."""
+    first, later = _encode_twice((*start, *end))
+    return chain([first], repeat(later))
+
+
+@cache
+def _encode_twice(headers: Metadata) -> tuple[bytes, bytes]:
+    """Encode the first header block of a connection, which fills the HPACK table, and one that refers to it."""
     encoder = hpack.Encoder()
-    return chain([encoder.encode([*start, *end])], repeat(encoder.encode([*start, *end])))
+    return encoder.encode(headers), encoder.encode(headers)
 
 
 def _blocks_with_timeouts(start: Metadata, end: Metadata) -> Iterator[bytes]:
