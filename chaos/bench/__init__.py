@@ -3,6 +3,7 @@
 The subcommands of `moot bench`:
 
 send.py       write throughput and latency, optionally compared with etcd
+features/     the time of every feature through every interface, compared with etcd
 peers/        the same counter and order workloads on Moot, workerd, Restate, etcd, Redis and NATS
 editors/      keystroke latency and CPU time of Yjs editors, compared with the y-websocket server
 rooms/        message rate, latency and CPU time of many small rooms over WebSockets, compared with workerd
@@ -43,7 +44,7 @@ lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a separate process
 runaway_clients.py  the clients of `runaways`
 runaway_document.py  the document type of `unmetered_runaways`
-typescript.py  builds the TypeScript documents of `wasm` and `neighbours`
+typescript.py  builds the TypeScript documents of `wasm`, `neighbours` and `features`
 relay.py      the document type of `links`
 grpc_shop.py  the baseline of `services`, without Moot
 load.py       the load generator of `send`, `flood` and `grow`, a separate process

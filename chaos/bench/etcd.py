@@ -23,6 +23,7 @@ from cluster.tools.local.ports import choose_ports
 
 PUT = "etcdserverpb.KV/Put"
 RANGE = "etcdserverpb.KV/Range"
+WATCH = "etcdserverpb.Watch/Watch"
 STATUS = "etcdserverpb.Maintenance/Status"
 MOVE_LEADER = "etcdserverpb.Maintenance/MoveLeader"
 HEALTHY_WITHIN_S = 30

@@ -13,6 +13,7 @@ import platform
 import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -41,6 +42,13 @@ def machine() -> dict[str, Any]:
 def cpu_s(*processes: psutil.Process) -> float:
     """The CPU time of processes so far, user and system."""
     return sum(sum(process.cpu_times()[:2]) for process in processes)
+
+
+def exact_cpu_s(*pids: int) -> float:
+    """Like `cpu_s`, which counts in ticks of 10 ms, but exact where the system has a clock for each process."""
+    if sys.platform != "linux":
+        return cpu_s(*map(psutil.Process, pids))
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # the ID that clock_getcpuclockid returns
 
 
 def cpu_of(processes: Mapping[str, psutil.Process]) -> dict[str, float]:

@@ -2,6 +2,7 @@
 
 commands.py    `moot bench`
 neighbours.py  the output of `moot bench runaways --workload`
+features.py    `moot bench features`
 peers.py       `moot bench peers`
 transfer.py    `moot bench transfer`
 rooms.py       `moot bench rooms`
