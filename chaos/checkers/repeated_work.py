@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
-from cluster.ids import Name, NodeId
+from cluster.ids import Name, NodeId, ShardId
 from cluster.shard.accounting.recent_work import RecentWork
 from cluster.shard.model.document import ExecutedBatch, LiveDocument
 from cluster.shard.model.entries import LogCommand
@@ -51,6 +51,7 @@ class RepeatedWork(Checker):
             def ran_entry(
                 self,
                 began_s: float,
+                shard: ShardId,
                 commands: Sequence[LogCommand],
                 rows: Sequence[tuple[LiveDocument, ExecutedBatch]],
                 spent: Mapping[Name, float],
@@ -58,7 +59,7 @@ class RepeatedWork(Checker):
                 if not node.replays_retired_copy:
                     for live, executed in rows:
                         count(node, live.id, sum(outcome.steps for outcome in executed.outcomes))
-                super().ran_entry(began_s, commands, rows, spent)
+                super().ran_entry(began_s, shard, commands, rows, spent)
 
         node.core.context.work.__class__ = CountedWork
 

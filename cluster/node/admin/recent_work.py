@@ -62,7 +62,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     if sees_names:
         report["documents"] = [_whose(summary, name, took_s) for name, took_s in summary.most(lambda part: part[0], SHOWN_MAX)]
         report["spaces"] = [_row(name, took_s) for name, took_s in summary.most(lambda part: part[0][0], SHOWN_MAX)]
-        report["shards"] = [_row(name, took_s) for name, took_s in summary.most(partial(_shard, context), SHOWN_MAX)]
+        report["shards"] = _shards(context, summary)
         report["principals"] = [_row(name, took_s) for name, took_s in summary.most(lambda part: part[1], SHOWN_MAX)]
         report["handlers"] = _handlers(summary)
         report["paused"] = _paused(context.core, summary)
@@ -180,6 +180,13 @@ def _paused(core: NodeCore, found: Summary) -> list[Row]:
 def _handler(channel: str) -> str:
     """Return a channel's display name. Built-in channels are empty or begin with a hyphen."""
     return channel if channel[:1].isalpha() else f"({channel.removeprefix('-') or 'create'})"
+
+
+def _shards(context: AdminContext, found: Summary) -> list[Row]:
+    spent_s = dict(found.most(partial(_shard, context), len(found.parts)))
+    for shard, took_s in found.unnamed_s.items():
+        spent_s[str(shard)] = spent_s.get(str(shard), 0.0) + took_s
+    return [_row(name, took_s) for name, took_s in nlargest(SHOWN_MAX, spent_s.items(), key=lambda one: one[1])]
 
 
 def _shard(context: AdminContext, part: Part) -> str:

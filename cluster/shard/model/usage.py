@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import groupby, repeat
 from operator import add, attrgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -35,9 +35,6 @@ MESSAGE_STEPS: Final = 100
 NAMES_MAX: Final = 1_000
 """The number of documents and principals per space whose usage is tracked individually."""
 WAIT_MS: Final = 50
-
-K = TypeVar("K")
-N = TypeVar("N", int, float)
 
 _space = attrgetter("space")
 _key = attrgetter("key")
@@ -119,8 +116,13 @@ class StepCounts:
         self.others = 0
 
     def add(self, names: Sequence[str], steps: Iterable[int]) -> None:
-        """Add steps to the count of each name."""
-        by_name = add_up(self.by_name, names, steps)
+        """Add steps to the count of each name. There must be at least one."""
+        by_name = self.by_name
+        if names[-1] == names[0] and names.count(names[0]) == len(names):
+            by_name[names[0]] = sum(steps, by_name.get(names[0], 0))
+        else:
+            for name, count in zip(names, steps, strict=True):
+                by_name[name] = by_name.get(name, 0) + count
         if len(by_name) > 2 * NAMES_MAX:
             self.by_name = dict(self.most(NAMES_MAX))
             self.others += sum(by_name.values()) - sum(self.by_name.values())
@@ -252,16 +254,6 @@ class Usage:
             raise Unavailable(
                 f"the document that tracks the balance of space {space} is not responding", retry_after_ms=WAIT_MS
             )
-
-
-def add_up(totals: dict[K, N], names: Sequence[K], amounts: Iterable[N]) -> dict[K, N]:
-    """Add each amount to the total of its name, and return `totals`. Names may repeat, and there must be at least one."""
-    first = names[0]
-    if names[-1] == first and names.count(first) == len(names):
-        totals[first] = sum(amounts, totals.get(first, 0))
-    else:  # `update` stores each pair before it asks for the next, which may read it
-        totals.update(zip(names, map(add, map(totals.get, names, repeat(0)), amounts), strict=True))
-    return totals
 
 
 def by_principal(commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> Iterable[tuple[str, int, int]]:

@@ -77,11 +77,12 @@ class HousekeepingPass:
         """Checkpoint the documents that are idle or have unsaved entries up to `cut`. Return False if time ran out."""
         if not self.unfinished:  # a resumed pass must not scan all unsaved documents again
             cache.save_on_return(cut)
-            unsaved = cache.unsaved.values()
+            idle_before_ms = now_ms - IDLE_MS
             due = [
                 live
-                for live in unsaved
-                if _rests(live, now_ms) or (live.first_unsaved <= cut and slicing.is_worth_saving(live, 0))
+                for live in cache.unsaved.values()
+                if (live.touched_ms <= idle_before_ms and _rests(live, now_ms))
+                or (live.first_unsaved <= cut and slicing.is_worth_saving(live, 0))
             ]
             self._saving = due[::-1]
 
@@ -107,6 +108,5 @@ class HousekeepingPass:
 
 
 def _rests(live: LiveDocument, now_ms: float) -> bool:
-    """Whether a document has been idle for long enough to be checkpointed."""
-    idle_ms = now_ms - live.touched_ms
-    return idle_ms >= IDLE_MS and idle_ms >= min(IDLE_MS * live.weighed_bytes / IDLE_BYTES, IDLE_MS_MAX)
+    """Whether a document that has been idle for IDLE_MS has also waited as long as its size requires."""
+    return now_ms - live.touched_ms >= min(IDLE_MS * live.weighed_bytes / IDLE_BYTES, IDLE_MS_MAX)

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from cluster.documents.runtime import Code, Outcome
+from cluster.ids import ShardId
 from cluster.shard.accounting.recent_work import NAMED_PER_ENTRY, NAMES_MAX, SLICE_S, SLICES, Part, RecentWork
 from cluster.shard.model.entries import CommandKind, LogCommand
+from tests.seeds import chance
 
 HOT, CALM = ("burn", "hot"), ("burn", "calm")
+SHARD = ShardId(3)
 SPIN = LogCommand(int(CommandKind.SEND), *HOT, "spin", b"{}", "eve@acme", b"", 0, 0, b"")
 
 
@@ -28,7 +33,11 @@ class Measured:
         commands = [
             LogCommand(int(CommandKind.SEND), *document, "spin", b"{}", principal, b"", 0, 0, b"") for principal in steps
         ]
-        self.work.ran(began_s, document, commands, [Outcome(Code.BUDGET, b"{}", steps=count) for count in steps.values()])
+        self.ran(began_s, document, commands, [Outcome(Code.BUDGET, b"{}", steps=count) for count in steps.values()])
+
+    def ran(self, began_s: float, document: tuple[str, str], commands: list[LogCommand], outcomes: list[Outcome]) -> None:
+        row = (SimpleNamespace(id=document), SimpleNamespace(commands=commands, outcomes=outcomes))
+        self.work.ran_entry(began_s, SHARD, commands, [row], {document: 1.0})
 
     def read(self, document: tuple[str, str], took_s: float, principal: str) -> None:
         began_s, self.now_s = self.now_s, self.now_s + took_s
@@ -97,8 +106,8 @@ def test_each_handler_has_its_share_of_a_batch_and_nothing_that_came_after_it() 
     channels = {"spin": 999_800, "look": 0}
     commands = [LogCommand(int(CommandKind.SEND), *HOT, channel, b"{}", "eve@acme", b"", 0, 0, b"") for channel in channels]
     measured.now_s += 1.0
-    measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"", steps=steps) for steps in channels.values()])
-    measured.work.ran(measured.now_s - 0.5, HOT, commands[-1:])
+    measured.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"", steps=steps) for steps in channels.values()])
+    measured.work.saved(SHARD, [(0.5, commands[-1])])
     measured.now_s += SLICE_S
     measured.run(CALM, 0.0005, {"ben@acme": 50, "ann@acme": 50})
     assert measured.work.summary().handlers == {
@@ -130,7 +139,7 @@ def test_cpu_time_counts_from_the_start_of_the_turn() -> None:
 def test_the_longest_operation_is_a_single_command_and_expires_with_its_bucket() -> None:
     measured = Measured()
     commands = [LogCommand(int(CommandKind.SEND), *HOT, "spin", b"{}", "eve@acme", b"", 0, 0, b"")] * 4
-    measured.work.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"")] * 4)
+    measured.ran(measured.now_s - 1.0, HOT, commands, [Outcome(Code.OK, b"")] * 4)
     assert measured.work.summary().longest == (pytest.approx(0.25), (HOT, "eve@acme", False))
 
     measured.now_s += SLICES * SLICE_S
@@ -161,7 +170,33 @@ def test_pauses_are_bounded_and_expire_but_their_total_does_not() -> None:
 @pytest.mark.parametrize(("unit_s", "named"), [(0.000_01, NAMED_PER_ENTRY), (0.01, 8)])
 def test_only_the_slow_checkpoints_of_an_entry_are_named_but_all_are_counted(unit_s: float, named: int) -> None:
     measured = Measured()
-    measured.work.saved([(number * unit_s, replace(SPIN, key=str(number))) for number in range(1, 9)])
+    measured.work.saved(SHARD, [(number * unit_s, replace(SPIN, key=str(number))) for number in range(1, 9)])
     spent = measured.work.summary().most(lambda part: part[0][1], 9)
     assert {key for key, _ in spent} - {""} == set(map(str, range(9 - named, 9)))
     assert measured.by(1) == {"eve@acme": 36 * unit_s}
+
+
+def test_a_large_entry_names_its_slow_documents_and_counts_all_time_and_calls() -> None:
+    source = chance()
+    measured = Measured()
+    rows, spent_s = [], {}
+    handlers, principals, calls = Counter(), Counter(), Counter()
+    for key in map(str, range(100)):
+        name = (source.choice(["burn", "calm"]), key)
+        command = replace(SPIN, space=name[0], key=key, channel=source.choice("ab"), principal=source.choice("xy"))
+        count = source.randint(1, 3)
+        outcomes = [Outcome(Code.OK, b"")] * count
+        rows.append((SimpleNamespace(id=name), SimpleNamespace(commands=[command] * count, outcomes=outcomes)))
+        spent_s[name] = source.uniform(0.002, 0.01) if key.endswith("7") else source.uniform(0.00001, 0.0005)
+        handlers[name[0], command.channel] += spent_s[name]
+        calls[name[0], command.channel] += count
+        principals[command.principal] += spent_s[name]
+
+    measured.now_s += sum(spent_s.values())
+    measured.work.ran_entry(100.0, SHARD, [], rows, {name: 1000 * took_s for name, took_s in spent_s.items()})
+    summary = measured.work.summary()
+    assert summary.handlers == {handler: (pytest.approx(took_s), calls[handler]) for handler, took_s in handlers.items()}
+    assert measured.by(1) == principals
+    named = {name: took_s for name, took_s in summary.most(lambda part: part[0], 100) if name[1]}
+    assert named == {name: pytest.approx(took_s) for name, took_s in spent_s.items() if name[1].endswith("7")}
+    assert summary.unnamed_s == {SHARD: pytest.approx(sum(spent_s.values()) - sum(named.values()))}

@@ -139,6 +139,31 @@ def test_a_paused_command_is_charged_and_traced_for_its_own_slices():
     assert shard.scheduler.cost_of(SLOW).expected_ms("a", "alice@acme") == 3 * SLICE_MS
 
 
+def test_the_documents_of_an_entry_share_a_fiber_but_no_time_slice(monkeypatch):
+    shard = Slow()
+    seen = []
+    run = TallyInstance.run
+    monkeypatch.setattr(TallyInstance, "run", lambda *given: seen.append((FIBERS.current, FIBERS.slices)) or run(*given))
+    switches = []
+    switch = FIBERS.run
+    monkeypatch.setattr(FIBERS, "run", lambda *given: switches.append(None) or switch(*given))
+    shard.start(*[shard.add(key, 1) for key in "abc"])
+    assert (len(switches), len({slices for _, slices in seen}), all(fiber for fiber, _ in seen)) == (1, 3, True)
+
+
+def test_a_cancelled_run_does_not_go_on_to_the_later_documents_of_its_entry(monkeypatch):
+    shard = Slow()
+    later = shard.live("c")
+    run = TallyInstance.run
+    faulty = shard.live("b").instance
+    monkeypatch.setattr(
+        TallyInstance, "run", lambda own, *more: (raising(ApplyHalted("bad")) if own is faulty else run)(own, *more)
+    )
+    with pytest.raises(ApplyHalted):
+        shard.start(shard.slow("a"), shard.add("b", 1), shard.add("c", 1))
+    assert later.index == 1
+
+
 def test_the_sender_of_an_interrupted_command_is_blamed_once_and_its_neighbour_still_counts():
     shard = Slow()
     shard.errors.append(runaway())
