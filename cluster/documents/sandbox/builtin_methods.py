@@ -105,8 +105,11 @@ def guarded_method(value: Any, name: str) -> Any:
         return MethodType(search, value.index)
     if name == "__name__":
         return name_of(value)
-    if name in AMBIENT_METHODS and (kind in _DATES or (kind is type and issubclass(value, _DATES))):
-        return _of_moment(value, name)
+    if name in AMBIENT_METHODS:
+        if kind in _DATES or (kind is type and issubclass(value, _DATES)):
+            return _of_moment(value, name)
+        if kind is not ModuleType and not callable(value):  # such as `ctx.now`, to which no guard below applies
+            return getattr(value, name)
     if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= PYTHON_LIBRARY:
         return lambda: getattr(value, name)()
 

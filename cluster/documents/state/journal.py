@@ -24,7 +24,7 @@ from cluster.documents import paced_msgpack, paced_values
 from cluster.documents.discarded import DISCARDED, FreedInPortions
 from cluster.documents.meter import ITEMS_PER_POINT, paced, pause_point
 from cluster.documents.state.errors import StaleHandle, WriteInReadHandler
-from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.empty import NO_ENTRIES, NO_ITEMS
 from cluster.foundation.frozen_heap import untrack_latest
 
 if TYPE_CHECKING:
@@ -136,6 +136,8 @@ class Trail(msgspec.Struct, frozen=True):
 class Journal:
     """The transaction journal of one document, which records the running command's writes and how to undo them.
 
+    Between commands its containers are the shared empty ones, except for `undo`, to which loading a document may add.
+
     read_only: while set, every write raises WriteInReadHandler.
     splices_retained_max: how many splices each Text retains for rebasing concurrent edits (a space setting).
     charge: called with the amount of work before any operation whose cost is proportional to a container's size. May raise.
@@ -187,11 +189,11 @@ class Journal:
         self.new_id: Callable[[], int] | None = None
         self.lifetime: Lifetime | None = None
 
-        self.log: list[Write] = []
+        self.log: list[Write] = NO_ITEMS
         self.unlogged: list[tuple[int, Write]] | None = None
         self.undo: list[tuple[Any, ...]] = []
         self.disordered: dict[int, Ordered] = NO_ENTRIES
-        self.removed: list[Node] = []
+        self.removed: list[Node] = NO_ITEMS
         self.saved: dict[int, None] = NO_ENTRIES
         self.size_before = 0
         self.trail: Trail | None = None
@@ -203,6 +205,8 @@ class Journal:
         assert not self.active, "a command is running already"
         if self.lifetime is not None:
             self.end_handles()
+        self.log = []
+        self.removed = []
         self.active = True
         self.index = index
         self.new_id = new_id
@@ -237,11 +241,10 @@ class Journal:
         if self.trail is not None:
             self.trail.writes.extend(log)
 
-        self.log = []
+        removed = self.removed
         self._end()
-        if self.removed:
-            _unlink_detached(self.removed)
-            self.removed.clear()
+        if removed:
+            _unlink_detached(removed)
 
         size = len(writes) + CHANGE_BYTES * len(log)
         if self.size < self.size_before:  # the writes retain the removed values
@@ -281,8 +284,6 @@ class Journal:
             container._restore_order()
         self.disordered = NO_ENTRIES
         self.size = self.size_before
-        self.removed.clear()
-        self.log = []
         self._end()
 
     def check_writable(self) -> None:
@@ -327,11 +328,10 @@ class Journal:
         return self.lifetime
 
     def _end(self) -> None:
-        if self.undo:
-            self.undo = []
-            self.unlogged = None
-            self.saved = NO_ENTRIES
-        self.shared = NO_ENTRIES
+        self.undo = []
+        self.log = self.removed = NO_ITEMS
+        self.saved = self.shared = NO_ENTRIES
+        self.unlogged = None
         self.active = False
         self.new_id = None
         if self.lifetime is not None:
