@@ -448,7 +448,7 @@ def test_a_message_waits_for_earlier_ones_of_its_client_that_may_grant_it_access
     arrived = [(STREAM, [joins, large]), (STREAM, [joins])]
     made = parts.batcher.make_entries(arrived, parts.now_ms, ReadyBuilder())
     assert ([len(commands) for _, _, commands in made.entries], made.refused) == ([1], [])
-    assert made.left == [(STREAM, [large]), (STREAM, [joins])]
+    assert made.left == [(STREAM, [large, joins])]
 
 
 def test_one_step_decodes_a_bounded_number_of_values(decoded: list[int]) -> None:

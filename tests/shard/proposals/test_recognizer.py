@@ -1,4 +1,4 @@
-"""Tests for the recognizer of canonical payloads, against the validation that decides on all other payloads."""
+"""Tests for the recognizer of valid payloads, against the validation that decides on all other payloads."""
 
 import functools
 import json
@@ -105,14 +105,16 @@ def vary(value, chance):
 
 
 @pytest.mark.parametrize("channel", CHANNELS)
-def test_the_canonical_payloads_of_the_usual_types_are_recognized(channel):
+def test_the_payloads_of_the_usual_types_are_recognized(channel):
     parameters, example = CHANNELS[channel]
     assert compiled().check_sent(channel, encode(example)) == encode(example)
-    assert recognizer_of(compiled(), channel)(encode(example)) == (parameters in PARAMETERS)
+    spaced = json.dumps(dict(reversed(example.items())), ensure_ascii=False).replace("1.0", "1").encode()
+    recognized = list(map(recognizer_of(compiled(), channel), (encode(example), spaced)))
+    assert recognized == [encode(example) if parameters in PARAMETERS else None] * 2
 
 
 @pytest.mark.parametrize("seed", seeds(range(2)))
-def test_validation_returns_every_recognized_payload_unchanged(seed):
+def test_validation_agrees_on_every_recognized_payload(seed):
     chance, program = random.Random(seed), compiled()
     for channel, (parameters, example) in CHANNELS.items():
         for _ in range(600):
@@ -120,8 +122,8 @@ def test_validation_returns_every_recognized_payload_unchanged(seed):
             if chance.random() < 0.3:
                 at = chance.randrange(len(payload))
                 payload = payload[:at] + chance.choice(SPELLINGS) + payload[at:]
-            if recognizer_of(program, channel)(payload):
-                assert program.check(channel, payload) == payload, parameters
+            if (canonical := recognizer_of(program, channel)(payload)) is not None:
+                assert program.check(channel, payload) == canonical, (parameters, payload)
 
 
 @pytest.mark.parametrize(
@@ -138,5 +140,5 @@ def test_nothing_is_recognized_that_a_limit_or_the_class_rejects(limits, channel
 
 def test_an_integer_that_javascript_cannot_hold_is_not_recognized(monkeypatch):
     monkeypatch.setattr("cluster.shard.proposals.batching.recognizer.safe_integers_of", lambda function: ("text",))
-    is_canonical = recognizer_of(loaded(SOURCE), "take2")
-    assert [is_canonical(b'{"text":"%d"}' % number) for number in (2**53 - 1, 2**53)] == [True, False]
+    recognize = recognizer_of(loaded(SOURCE), "take2")
+    assert [bool(recognize(b'{"text":"%d"}' % number)) for number in (2**53 - 1, 2**53)] == [True, False]

@@ -125,3 +125,11 @@ def test_only_the_first_message_for_each_handler_takes_the_general_path(monkeypa
     ]
     ((_, _, commands),) = parts.batcher.make_entries(arrived, 1, ReadyBuilder()).entries
     assert ([command.code_hash for command in commands], built) == ([TALLY] * 2 * len(KEYS), ["add", "refuse"])
+
+
+def test_a_series_of_another_stream_takes_no_message_of_a_stream_that_waits():
+    parts, other = Parts(), (STREAM[0], STREAM[1] + 1)
+    parts.apply(parts.create("a"))
+    small, large = (Operation(1, Kind.SEND, "tally", "a", "eve@outside", "add", b"{}".ljust(size)) for size in (2, SMALL_BYTES))
+    made = parts.batcher.make_entries([(STREAM, [small, large]), (other, [small, small]), (STREAM, [small])], 1, ReadyBuilder())
+    assert (made.entries[0][1], made.left) == ([(STREAM, 1), (other, 1), (other, 1)], [(STREAM, [large, small])])

@@ -3,7 +3,7 @@
 builder.py       validates one operation and builds its command
 series.py        builds the commands of messages that follow a validated one for the same handler
 payloads.py      validates payloads, and bounds the work that large ones cause
-recognizer.py    recognizes small payloads that are already canonical
+recognizer.py    recognizes the usual valid payloads quickly
 validations.py   pauses the validation of large payloads
 creations.py     the creations that are in flight
 upgrade_jobs.py  finds the documents that need newer code

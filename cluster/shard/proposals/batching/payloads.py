@@ -80,7 +80,7 @@ class PayloadChecks:
         payload = operation.payload or NO_PARAMETERS
         program = self._shared.programs.get(code_hash)
         if len(payload) < small_bytes(program, channel):
-            return payload if recognizer_of(program, channel)(payload) else program.check_sent(channel, payload)
+            return recognizer_of(program, channel)(payload) or program.check_sent(channel, payload)
 
         if operation.kind == _SEND and channel != IDENTIFY_CHANNEL:  # its handler replaces the gate
             self._check_admitted(operation, channel, code_hash)

@@ -1,8 +1,9 @@
-"""Recognizes a payload that is already canonical, with a decoder that is built from the types of its handler's parameters.
+"""Recognizes the usual valid payloads, with a decoder that is built from the types of their handler's parameters.
 
-It only accepts. `Program.check_sent` decides on every other payload, and alone produces errors and conversions.
+It only accepts: payloads that are canonical, or differ only in their spacing, the order of their members, or in having integers
+for floats. `Program.check_sent` decides on every other payload, and alone produces errors.
 
-Invariant: `Program.check_sent` returns an accepted payload unchanged, if it is smaller than `small_bytes`.
+Invariant: for an accepted payload below `small_bytes`, a recognizer returns what `Program.check_sent` would.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
-from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES, decode, encode
+from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES, decode, encode, has_short_numbers
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
@@ -26,7 +27,8 @@ from cluster.documents.state.values.record import RecordType
 from cluster.documents.state.values.scalars import BoolType, EnumType, FloatType, IntType, LiteralType, StrType
 from cluster.documents.state.values.tuples import TupleType
 
-Recognizer = Callable[[bytes], bool]
+Recognizer = Callable[[bytes], bytes | None]
+"""Returns the canonical form of a small payload, or None if it is not certain to be valid."""
 
 DEPTH_MAX: Final = 8
 TYPES_MAX: Final = 128
@@ -45,7 +47,7 @@ class _Unsupported(Exception):
 
 
 def recognizer_of(program: Program, channel: str) -> Recognizer:
-    """Return the function that tells whether a small payload for a channel is certain to be valid and canonical."""
+    """Return the recognizer of a channel's payloads."""
     if not isinstance(program, DocumentProgram):
         return _accept_none
     found = program.recognizers.get(channel)
@@ -68,9 +70,9 @@ def _build(program: DocumentProgram, channel: Channel) -> Recognizer:
         members = tuple((each.name, _annotation(each.type, 1, budget), each.required) for each in channel.parameters)
     except _Unsupported:
         return _accept_none
-    recognizer = _round_trips(_struct(members))
+    recognizer = _recognizer(_struct(members))
     if paths := safe_integers_of(channel.function):
-        return partial(_has_safe_integers, recognizer, paths)
+        return partial(_with_safe_integers, recognizer, paths)
     return recognizer
 
 
@@ -112,22 +114,32 @@ def _struct(members: tuple[tuple[str, Any, bool], ...]) -> type[msgspec.Struct]:
     return msgspec.defstruct("Members", fields, kw_only=True, forbid_unknown_fields=True, gc=False)
 
 
-def _round_trips(members: type[msgspec.Struct]) -> Recognizer:
-    """Return the recognizer of a class. Bytes that survive decoding and encoding have no other order, spacing or spelling."""
+def _recognizer(members: type[msgspec.Struct]) -> Recognizer:
     decode_members = msgspec.json.Decoder(members).decode
 
-    def is_canonical(payload: bytes) -> bool:
+    def recognize(payload: bytes) -> bytes | None:
         try:
-            return encode(decode_members(payload)) == payload
+            canonical = encode(decode_members(payload))
+            if canonical == payload or _is_unambiguous(payload):
+                return canonical
         except (msgspec.DecodeError, UnicodeDecodeError):
-            return False
+            pass
+        return None
 
-    return is_canonical
-
-
-def _has_safe_integers(is_canonical: Recognizer, paths: tuple[str, ...], payload: bytes) -> bool:
-    return is_canonical(payload) and not unsafe_integer(paths, decode(payload))
+    return recognize
 
 
-def _accept_none(payload: bytes) -> bool:
-    return False
+def _is_unambiguous(payload: bytes) -> bool:
+    """Return whether all decoders agree on a payload, because it has no duplicate key, and no number that they may round."""
+    return has_short_numbers(payload) and encode(decode(payload)) == msgspec.json.format(payload, indent=-1)
+
+
+def _with_safe_integers(recognize: Recognizer, paths: tuple[str, ...], payload: bytes) -> bytes | None:
+    canonical = recognize(payload)
+    if canonical is None or unsafe_integer(paths, decode(canonical)):
+        return None
+    return canonical
+
+
+def _accept_none(payload: bytes) -> None:
+    return None

@@ -9,8 +9,7 @@ Invariant: a series only accepts, and builds the commands that `CommandBuilder.b
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection
-from itertools import repeat
+from collections.abc import Collection
 from operator import attrgetter
 
 from msgspec import Struct
@@ -40,7 +39,7 @@ from cluster.shard.model.entries import (
 from cluster.shard.proposals.batching.builder import CommandBuilder
 from cluster.shard.proposals.batching.dependencies import BatcherDependencies
 from cluster.shard.proposals.batching.open_entry import OpenEntry
-from cluster.shard.proposals.batching.recognizer import recognizer_of
+from cluster.shard.proposals.batching.recognizer import Recognizer, recognizer_of
 from cluster.shard.proposals.remote_policies.commands import (
     CommandWithVerdicts,
 )
@@ -63,7 +62,7 @@ class _Handler(Struct, gc=False):
     code_hash: bytes
     program: Program
     small_bytes: int
-    is_canonical: Callable[[bytes], bool]
+    recognize: Recognizer
     cost: HandlerCost | None
     spreads: bool
 
@@ -117,8 +116,11 @@ class Series:
         )
         self._last = operation
 
-    def extend(self, entry: OpenEntry, stream: StreamKey, operations: list[Operation], start: int, room: int) -> int:
-        """Add at most `room` operations from `start` on to an entry, as far as they continue a series. Return their number."""
+    def extend(self, entry: OpenEntry, streams: list[StreamKey], operations: list[Operation], start: int, room: int) -> int:
+        """Add at most `room` operations from `start` on to an entry, as far as they continue a series. Return their number.
+
+        streams: the stream of each operation.
+        """
         first = operations[start]
         handler = self._handlers.get((first.space, first.channel))
         if handler is None:
@@ -139,7 +141,7 @@ class Series:
 
         taken = operations[start : start + len(commands)]
         self._last = taken[-1]
-        entry.extend(commands, zip(repeat(stream), map(_id, taken)))
+        entry.extend(commands, zip(streams[start : start + len(taken)], map(_id, taken), strict=True))
         builder = self._builder
         if cost is not None and builder.clearances is not None:
             builder.clearances.repeat(cost, len(taken))
@@ -150,7 +152,7 @@ class Series:
 
     def _build(self, handler: _Handler, operations: list[Operation], entry: OpenEntry, commands: list[LogCommand]) -> None:
         """Append the command of each operation, until one raises or needs the general path."""
-        code_hash, program, bytes_max, is_canonical, _, spreads = astuple(handler)
+        code_hash, program, bytes_max, recognize, _, spreads = astuple(handler)
         space = operations[0].space
         channel = operations[0].channel
         key = principal = session_bytes = None
@@ -183,11 +185,8 @@ class Series:
                 if not spreads or spare_ms <= 0 or not self._is_ready((space, key), principal, code_hash):
                     return
 
-            if not is_canonical(payload):
-                payload = program.check_sent(channel, payload)
-                if len(payload) >= SMALL_BYTES:
-                    return
-            if uploads_in(payload):
+            payload = recognize(payload) or program.check_sent(channel, payload)
+            if len(payload) >= SMALL_BYTES or uploads_in(payload):
                 return
             if operation.pin:
                 entry.pins[len(entry.commands) + len(commands)] = (operation.pin, bool(operation.pin_is_exact))
