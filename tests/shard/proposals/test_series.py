@@ -13,7 +13,7 @@ from cluster.shard.model.link_freshness import Undecided
 from cluster.shard.proposals.batching.builder import CommandBuilder
 from cluster.shard.proposals.batching.series import Series
 from cluster.shard.scheduling.clearances import Clearances, Wait
-from tests.node.core.tally import session_id
+from tests.node.core.tally import TallyInstance, session_id
 from tests.seeds import seeds
 from tests.shard.parts import SHARD, STREAM, TALLY, Parts, deployed
 
@@ -113,18 +113,48 @@ def test_a_series_changes_no_decision(seed, monkeypatch):
     assert list(map(decide, cases)) == with_series
 
 
-def test_only_the_first_message_for_each_handler_takes_the_general_path(monkeypatch):
-    parts, built, build = Parts(), [], CommandBuilder.build
+@pytest.fixture
+def parts():
+    """A shard whose documents are known to need no upgrade."""
+    parts = Parts()
     parts.apply(*[parts.create(key) for key in KEYS])
     parts.make_entries(*[parts.operation(Kind.SEND, key, "add") for key in KEYS])
-    monkeypatch.setattr(CommandBuilder, "build", lambda builder, each: built.append(each.channel) or build(builder, each))
+    return parts
 
+
+def list_general(parts, monkeypatch):
+    """Send two messages to each document, each pair from its own sender. Return those that take the general path."""
+    built, build = [], CommandBuilder.build
+    monkeypatch.setattr(CommandBuilder, "build", lambda builder, each: built.append(each) or build(builder, each))
     arrived = [
         ((STREAM[0], number), [Operation(1, Kind.SEND, "tally", key, f"{key}@acme", channel) for channel in ("add", "refuse")])
         for number, key in enumerate(KEYS)
     ]
     ((_, _, commands),) = parts.batcher.make_entries(arrived, 1, ReadyBuilder()).entries
-    assert ([command.code_hash for command in commands], built) == ([TALLY] * 2 * len(KEYS), ["add", "refuse"])
+    assert [command.code_hash for command in commands] == [TALLY] * 2 * len(KEYS)
+    return "".join(operation.key for operation in built)
+
+
+def test_only_the_first_message_for_each_handler_takes_the_general_path(parts, monkeypatch):
+    assert list_general(parts, monkeypatch) == "aa"
+
+
+@pytest.mark.parametrize(
+    ("field", "value"), [("frozen", "!"), ("upgrade_failed", 1), ("overdue_ms", 1), ("instance", None), ("code_revision", 0)]
+)
+def test_a_marked_document_takes_the_general_path(parts, monkeypatch, field, value):
+    setattr(parts.live("c"), field, value)
+    assert list_general(parts, monkeypatch).startswith("aac")
+
+
+@pytest.mark.parametrize("feature", ["links", "remote_policies", "withdrawn"])
+def test_each_document_of_a_class_with_checks_of_its_own_takes_the_general_path(parts, monkeypatch, feature):
+    monkeypatch.setattr(CommandBuilder, "_check_document", lambda *_: {})
+    if feature == "withdrawn":
+        parts.metadata.standing = frozenset()
+    else:
+        monkeypatch.setattr(TallyInstance, feature, object())
+    assert set(list_general(parts, monkeypatch)) == set(KEYS)
 
 
 def test_a_series_of_another_stream_takes_no_message_of_a_stream_that_waits():
