@@ -84,7 +84,7 @@ from cluster.raft.messages import (
     SnapshotOffer,
     TimeoutNow,
 )
-from cluster.raft.progress import ProgressState
+from cluster.raft.progress import REPLICATE
 from cluster.raft.state import NO_TERM, NOTHING_ASKED, State
 
 if TYPE_CHECKING:
@@ -349,7 +349,7 @@ class Raft:
         state.effects = NOTHING_ASKED
         if state.config.invariants_checked:
             state.invariants_all()
-        else:
+        elif effects.role_changed or state.quiesced:
             state.invariants()
         return effects
 
@@ -412,7 +412,7 @@ class Raft:
         progress = state.progress.get(sender)
         return (
             progress is not None
-            and progress.state is ProgressState.REPLICATE
+            and progress.state is REPLICATE
             and message.index == state.commit_index == state.log.last_index
             and not state.reads_waiting
             and state.transfer_to is None

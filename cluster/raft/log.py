@@ -151,6 +151,8 @@ class Log:
         """
         if not self.snapshot.index < first <= last <= self.last_index:
             raise KeyError(first)
+        if self._runs and first == self._firsts[-1] and last == self.last_index and self._sizes[-1] <= bytes_max:
+            return self._runs[-1:], self._sizes[-1]  # a replica that keeps up reads only the newest run
 
         tail_first = self.tail_first
         if first < tail_first:

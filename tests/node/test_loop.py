@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+from functools import partial
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -186,6 +187,33 @@ async def test_a_sync_in_the_thread_is_measured_too(monkeypatch: pytest.MonkeyPa
         await over.wait()
     loop.stop()
     assert loop.sync_times.percentile(0.5, now_ms[-1]) == (1, 256.0)
+
+
+async def test_one_fast_probe_ends_the_syncs_in_the_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_ms = [0.0]
+    monkeypatch.setattr("cluster.node.loop.monotonic_ms", lambda: now_ms[-1])
+    engine = MagicMock()
+    loop = NodeLoop(quiet_core(), engine, MagicMock(), "auto", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    is_inline = []
+    for took_ms in (10.0, 500.0, 10.0, 1.0):
+        engine.sync.side_effect = partial(now_ms.append, now_ms[-1] + took_ms)
+        loop._sync()
+        is_inline.append(loop._syncs_inline)
+    loop.stop()
+    assert is_inline == [True, False, False, True]
+
+
+async def test_the_timer_is_replaced_only_if_the_deadline_moves() -> None:
+    core = quiet_core()
+    loop = NodeLoop(core, MagicMock(), MagicMock(), "inline", ROOMY, MagicMock(), MagicMock(), MagicMock())
+    timers = []
+    for deadline_ms in (math.inf, math.inf, 0.0):
+        core.deadline_ms = deadline_ms
+        loop._schedule()
+        timers.append(loop._timer)
+    assert timers[0] is timers[1]
+    assert [timer.cancelled() for timer in timers] == [True, True, False]
+    loop.stop()
 
 
 async def test_no_frame_of_an_output_overtakes_one_that_its_lane_rejected() -> None:

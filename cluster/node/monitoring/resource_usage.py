@@ -6,9 +6,11 @@ that is out of file descriptors can still serve.
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -25,6 +27,8 @@ FREED_ON_DEMAND: Final = ("active_file", "inactive_file", "slab_reclaimable")
 """File caches, which count toward a container's usage but are reclaimed under memory pressure."""
 _CONTAINER = Path("/sys/fs/cgroup")
 """The directory in which a container reads its own limits (cgroup v2)."""
+_process = cache(psutil.Process)
+"""Looking up a process takes longer than measuring it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +60,7 @@ def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
 
 def resident_bytes() -> int | None:
     """Return the resident memory of this process."""
-    return _try_measure(lambda: psutil.Process().memory_info().rss)
+    return _try_measure(lambda: _process(os.getpid()).memory_info().rss)
 
 
 def _mebibytes(count: int) -> int:
