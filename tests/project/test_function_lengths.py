@@ -35,7 +35,6 @@ LONGER = {
     "documents/declaration/aggregates.py:read_aggregates": 78,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
     "documents/deploy/analysis.py:analyse": 99,
-    "documents/execution/upgrades.py:upgrade": 80,
     "node/admin/spaces/documents.py:read_history": 75,
     "node/admin/status.py:get_status": 99,
     "node/assembly/gateway.py:build_gateway": 84,
