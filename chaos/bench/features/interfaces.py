@@ -9,7 +9,7 @@ watch(space, key)                     opens the interface's one watch
 see()                                 returns the next revision that the watch delivers
 find(space, start, limit)             returns the keys in a page of the index `Board.queue`
 answer(space, key, value)             answers the next ask, and returns its request
-upload(space, key, path)              returns the file's hash
+upload(space, key, path)              returns the hash that the leader has computed
 import_rows(space, path)              imports JSON Lines
 export(space, path)                   returns the number of exported documents
 deploy(space, path)                   deploys built code

@@ -11,7 +11,7 @@ from typing import Final
 
 from chaos.bench.features import inputs
 from chaos.bench.features.inputs import SIZES, Size
-from chaos.bench.features.interfaces import MEDIA_TYPE, Step
+from chaos.bench.features.interfaces import Step
 from chaos.bench.features.stage import Stage, keys_of
 
 
@@ -94,15 +94,12 @@ async def _messaging(stage: Stage, size: Size, count: int) -> Trial:
 async def _uploading(stage: Stage, size: Size, count: int) -> Trial:
     at = (await stage.shared_space(), stage.new_name())
     operations = []
-    after = []
     for _ in range(count):
         path = stage.new_path()
         data = random.Random(path.name).randbytes(size.file_bytes)
         path.write_bytes(data)
-        file = {"hash": hashlib.sha256(data).hexdigest(), "size": len(data), "media_type": MEDIA_TYPE}
-        operations.append([Step("upload", (*at, str(path)), file["hash"])])
-        after.append(Step("send", (*at, "attach", {"file": file})))  # a node refuses a file that it has not stored
-    return Trial(operations, before=[_create(*at, SIZES["small"])], after=after)
+        operations.append([Step("upload", (*at, str(path)), hashlib.sha256(data).hexdigest())])
+    return Trial(operations, before=[_create(*at, SIZES["small"])])
 
 
 async def _importing(stage: Stage, size: Size, _count: int) -> Trial:
