@@ -145,7 +145,8 @@ def _medians(runs: list[Run]) -> dict[str, Any]:
 
 
 def _nodes_us(run: Run) -> float:
-    return sum(used for name, used in run["cpu_us_per_message"].items() if name != "client")
+    used_us: dict[str, float] = run["cpu_us_per_message"]
+    return sum(used for name, used in used_us.items() if name != "client")
 
 
 def load(live: LiveCluster, in_flight: int, documents: int, seconds: float) -> Run:

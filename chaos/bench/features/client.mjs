@@ -37,11 +37,11 @@ const verbs = {
     return view.revision;
   },
   async find(space, start, limit) {
-    let stop;
+    let stop = () => {};
     const rows = await new Promise((resolve) => {
       stop = client.query(space, "Board/queue", { start, limit }).watch(resolve);
     });
-    stop?.();
+    stop();
     return rows.map((row) => row.document);
   },
   async answer(space, _key, value) {

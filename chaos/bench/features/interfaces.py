@@ -19,7 +19,7 @@ total(space)                          returns the sum of all revisions, once all
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple
@@ -111,7 +111,7 @@ class AsyncClient(Interface):
 
     async def open(self, exits: AsyncExitStack) -> None:
         self.client = await exits.enter_async_context(connect(self._address, **_CONNECT))
-        self._asks: AsyncIterator[Any] | None = None
+        self._asks: Any = None
 
     async def close_streams(self) -> None:
         await super().close_streams()

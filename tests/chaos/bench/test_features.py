@@ -60,6 +60,7 @@ async def test_a_wrong_result_fails_the_run(tmp_path: Path) -> None:
 @needs_node
 def test_the_clients_run_the_features_that_they_offer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(SIZES, "small", replace(SIZES["small"], operations=1, documents=2))
+    monkeypatch.setenv("COLUMNS", "200")
     monkeypatch.setattr(runs, "SETTLE_S", 0)
     monkeypatch.setattr(runs, "IDLE_S", 0.01)
     options = ("--features", "watch,query,ask", "--interfaces", "async,blocking,javascript,typed,http")
