@@ -1,10 +1,12 @@
 """Tests that an entry with paused commands has the effects of one that ran at once, and that its time is accounted for."""
 
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 
 from cluster.documents.fibers import FIBERS
+from cluster.documents.meter import Fault
 from cluster.documents.runaways import Runaway
 from cluster.documents.runtime import DELETE_CHANNEL, CodeFailure
 from cluster.errors import ApplyHalted, StorageDamaged
@@ -151,17 +153,23 @@ def test_the_documents_of_an_entry_share_a_fiber_but_no_time_slice(monkeypatch):
     assert (len(switches), len({slices for _, slices in seen}), all(fiber for fiber, _ in seen)) == (1, 3, True)
 
 
-def test_a_cancelled_run_does_not_go_on_to_the_later_documents_of_its_entry(monkeypatch):
+def test_a_run_that_survives_its_cancellation_does_not_go_on_to_later_documents(monkeypatch):
     shard = Slow()
-    later = shard.live("c")
+    pausing_one, faulty, later = map(shard.live, "abc")
     run = TallyInstance.run
-    faulty = shard.live("b").instance
-    monkeypatch.setattr(
-        TallyInstance, "run", lambda own, *more: (raising(ApplyHalted("bad")) if own is faulty else run)(own, *more)
-    )
+
+    def run_with_faults(instance, invocation):
+        if instance is faulty.instance:
+            raise ApplyHalted("a fault")
+        if instance is pausing_one.instance:
+            with suppress(Fault):
+                FIBERS.pause()
+        return run(instance, invocation)
+
+    monkeypatch.setattr(TallyInstance, "run", run_with_faults)
     with pytest.raises(ApplyHalted):
-        shard.start(shard.slow("a"), shard.add("b", 1), shard.add("c", 1))
-    assert later.index == 1
+        shard.start(*[shard.add(key, 1) for key in "abc"])
+    assert (pausing_one.index, later.index) == (2, 1)
 
 
 def test_the_sender_of_an_interrupted_command_is_blamed_once_and_its_neighbour_still_counts():
