@@ -284,7 +284,8 @@ class Admission:
         each_ms = scheduler.shares.measured_ms(space, principal)
         if not (each_ms and FIBERS.enabled and scheduler.is_shared):
             return COMMANDS_MAX
-        return max(1, int(PORTION_MS / each_ms))
+        # `each_ms` includes a share of an entry's fixed cost, so rounding down could keep batches of one command forever.
+        return math.ceil(PORTION_MS / each_ms)
 
     def add(self, arrived: IncomingOperations, now_ms: float, jobs: Iterable[Job] = ()) -> None:
         """Enqueue new commands."""

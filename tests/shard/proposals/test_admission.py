@@ -52,6 +52,8 @@ class Leader:
         self.now_ms = 1e6
         self.costs = costs or {}
         self.commit_ms = commit_ms
+        self.entry_ms = 0.0
+        """The fixed cost of applying an entry."""
         self.batches_max = COMMANDS_MAX
         """An entry takes no more, as if they were large."""
         scheduler = Scheduler(clock=lambda: self.now_ms)
@@ -90,7 +92,7 @@ class Leader:
         self.entries.append(entry)
         ran: Counter[tuple[str, str]] = Counter()
         steps: Counter[tuple[str, str]] = Counter()
-        took_ms = 0.0
+        took_ms = self.entry_ms
         for operation in entry:
             if operation.id in self.applied_ms:
                 took_ms += 0.05
@@ -459,7 +461,7 @@ def test_no_command_bypasses_a_queued_one():
 
 BURST_MS = 0.4
 """The cost of one command of a burst."""
-PORTION = int(PORTION_MS / BURST_MS)
+PORTION = math.ceil(PORTION_MS / BURST_MS)
 
 
 @pytest.fixture
@@ -502,6 +504,17 @@ def test_a_burst_gets_small_batches_only_while_the_node_has_other_clients(bursti
     assert largest_batch_of_a_burst(bursting) == PORTION
     bursting.now_ms += ACTIVE_MS
     assert largest_batch_of_a_burst(bursting) == 10 * PORTION
+
+
+def test_portions_grow_although_an_entry_costs_much_more_than_a_command(bursting):
+    bursting.entry_ms = 2.0
+    for _ in range(5):
+        bursting.send("cheap")
+        bursting.finish()
+    reader(bursting)
+    bursting.send("cheap", 200)
+    bursting.finish()
+    assert max(map(len, bursting.entries)) >= (PORTION_MS - 2.0) / 0.05 / 2
 
 
 def test_the_documents_of_a_lone_client_are_not_its_neighbours(bursting):
