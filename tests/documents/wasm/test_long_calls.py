@@ -14,6 +14,8 @@ from cluster.documents.fibers import FIBERS, pausable
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked
 from cluster.documents.runtime import Code, Settings
 from cluster.documents.wasm import long_calls
+from cluster.documents.wasm.engine import instance_cache
+from cluster.documents.wasm.engine.pages import pages_are_known
 from cluster.documents.wasm.guest import CallOutcome, read_nothing
 from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
 from cluster.ids import DocumentId
@@ -81,6 +83,30 @@ def test_a_program_has_the_same_outcomes(program, threads, monkeypatch, quick_fu
         assert interleave([partial(play, Bank(program), SCRIPT) for _ in range(2)]) == [expected] * 2
     assert {each[0] for each in expected[0]} == {Code.OK, Code.BUDGET, Code.FAILED, Code.REFUSED}
     assert len(repeats) >= 8
+
+
+@pytest.mark.parametrize(
+    ("channel", "arguments", "attempts"),
+    [("scan", {}, 1), ("look", {"field": "accounts", "key": ""}, 1), ("look", {"field": "labels", "key": "x" * 9_000}, 0)],
+    ids=["many reads", "large read", "large request"],
+)
+def test_a_long_call_leaves_the_cached_instance_intact(program, monkeypatch, channel, arguments, attempts):
+    bank = Bank(program)
+    play(bank, [("", {}), ("fill", {}), ("open", {"cents": 5}), ("open", {"cents": 5})])
+    callers = []
+    repeats = []
+    call = instance_cache._ReusableInstance.call
+    monkeypatch.setattr(instance_cache._ReusableInstance, "call", lambda kept, *rest: callers.append(kept) or call(kept, *rest))
+    monkeypatch.setattr(LONG_CALLS, "quick_fuel", 1_000_000)
+    monkeypatch.setattr(LONG_CALLS, "repeat", lambda *call: repeats.append(0) or repeat_here(*call))
+    short = partial(bank.run, "look", field="paid", key="")
+
+    short()
+    with pausing(lambda: False):
+        assert FIBERS.run(partial(bank.run, channel, **arguments)).code is Code.OK
+    short()
+    assert len(repeats) == 1
+    assert (len(callers), len(set(callers))) == ((2 + attempts, 1) if pages_are_known() else (0, 0))
 
 
 @pytest.mark.parametrize("module", [PUPPET, as_component(PUPPET)], ids=["core", "component"])

@@ -5,8 +5,9 @@ fuel includes the start function's. A call therefore has the same outcome on all
 
 - After a call, the dirty memory pages (pages.py) and the globals (reusable.py) are reset.
 - Modules that could modify tables or segments get a fresh instance for each call.
-- An instance is dropped after a trap, which may leave it in any state, and after its memory grows, because memory cannot
-  shrink. Caching resumes once a call in a fresh instance has done neither.
+- An instance is dropped after a trap of its own making, and after its memory grows, because memory cannot shrink. Caching
+  resumes once a call in a fresh instance has done neither.
+- An instance is reset as usual after it exceeds a limit, because the first attempt at every long call does (long_calls.py).
 - One call in a thousand is repeated in a fresh instance. If the outcomes differ, caching is disabled for the module.
 """
 
@@ -78,7 +79,7 @@ class InstanceCache:
             return self._call_fresh(request, fuel)
 
         ended, self._fits = kept.call(request, fuel)
-        if kept.calls == COMPARED_EVERY and not ended.limit:
+        if kept.calls >= COMPARED_EVERY and not ended.limit:
             kept.calls = 0
             fresh = self._new_instance(*self._addresses).call(request, fuel)
             if ended != fresh:
@@ -164,7 +165,7 @@ class _ReusableInstance:
         self.calls += 1
         instance = self._instance
         ended = instance.call(request, fuel)
-        if ended.trap or ended.limit or instance.has_grown():
+        if ended.trap or instance.has_grown():
             return ended, False
         try:
             self.pages.restore()

@@ -114,7 +114,6 @@ def test_tables_that_a_call_changes_are_new_in_the_next_one() -> None:
     ("body", "told"),
     [
         ("(unreachable)", "unreachable"),
-        ("(loop $on (br $on))", "steps"),
         ("(drop (memory.grow (i32.const 1)))", ""),
         (f"(memory.fill (i32.const 0x10000) (i32.const 1) (i32.const {(PAGES_MAX + 1) * PAGE}))", ""),
     ],
@@ -125,10 +124,22 @@ def test_an_instance_that_cannot_be_restored_is_dropped(body: str, told: str) ->
     assert is_kept(guest)
     wild = guest.call(b"request", FUEL * 10)
     assert not is_kept(guest)
-    assert (told in wild.trap) or told == wild.limit
+    assert told in wild.trap
     assert wild == fresh(guest, b"request", FUEL * 10)
     assert [guest.call(b"", FUEL) for _ in range(3)] == [calm] * 3
     assert is_kept(guest), "it is tried again"
+
+
+@pytest.mark.parametrize("endless", ["(loop $on (br $on))", "(call $deeper)"])
+def test_an_instance_that_exceeds_its_budget_is_reset(endless: str) -> None:
+    spoiling = f"(i32.store8 (i32.const 16) (i32.const 0)) (global.set $spoilt (i32.const 1)) {endless}"
+    more = "(global $spoilt (mut i32) (i32.const 0)) (func $deeper (call $deeper))"
+    guest = module(f"(if (global.get $spoilt) (then (unreachable))) {IF_LONG.format(spoiling)} {COUNTING}", more)
+    calm = guest.call(b"", FUEL)
+    first = memory(guest)
+    assert guest.call(b"request", FUEL * 10).limit == "steps"
+    assert memory(guest) == first
+    assert guest.call(b"", FUEL) == calm
 
 
 def test_a_memory_may_begin_empty() -> None:
