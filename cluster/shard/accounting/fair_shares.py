@@ -113,16 +113,14 @@ class FairShareAccounting:
     """A node's accounts of recent CPU usage per space and principal, on which fair scheduling is based.
 
     clock: monotonic milliseconds.
-    began_ms: when the node started to apply the current entry.
     ran: the commands that the current entry executed, grouped by document. Set only if this node leads the entry's shard.
-    payer_changed_ms: when the commands of one payer were last charged after those of another.
+    payer_changed_ms: when one payer was last served after another.
     """
 
-    __slots__ = ("_payer", "_spaces", "_tidy_at", "began_ms", "clock", "payer_changed_ms", "ran")
+    __slots__ = ("_payer", "_spaces", "_tidy_at", "clock", "payer_changed_ms", "ran")
 
     def __init__(self, clock: Callable[[], float] = float) -> None:
         self.clock = clock
-        self.began_ms = 0.0
         self.ran: list[tuple[LiveDocument, ExecutedBatch]] = NO_ITEMS
         self.payer_changed_ms = -math.inf
         self._payer: tuple[str, str] | None = None
@@ -170,12 +168,17 @@ class FairShareAccounting:
             account.floor_ms = STEP_MS_MIN * steps / commands if steps > CHEAP_STEPS_MAX * commands else 0.0
             account.charge(now_ms, cost_ms)
             by_space[space] = by_space.get(space, 0.0) + cost_ms
-            if self._payer not in (None, (space_name, principal)):
-                self.payer_changed_ms = now_ms
-            self._payer = (space_name, principal)
+            self.note_payer((space_name, principal), now_ms)
 
         for space, cost_ms in by_space.items():
             space.charge(now_ms, cost_ms)
+
+    def note_payer(self, payer: tuple[str, str], now_ms: float) -> None:
+        """Record that the node has served this space and principal."""
+        if payer != self._payer:
+            if self._payer is not None:
+                self.payer_changed_ms = now_ms
+            self._payer = payer
 
     def charge_one(self, space_name: str, payer: str, now_ms: float, took_ms: float) -> None:
         """Charge one payer for work other than commands."""

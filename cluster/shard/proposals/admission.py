@@ -53,7 +53,7 @@ Like the time slice of a paused run, it is what those clients wait for. A lone c
 CHEAP_MS: Final = 1.0
 CHEAP_SHARE: Final = 0.25
 """A command that takes less than `CHEAP_MS` counts against the slice with this fraction of its time. Such commands get cheaper
-in large batches, and on a busy machine their elapsed time overstates their CPU time.
+in large batches.
 """
 TURN_MS: Final = 2.0
 """The quantum that a principal gets before others are served. It always covers at least one command."""

@@ -495,7 +495,7 @@ def other_space(leader):
 
 
 def reader(leader):
-    leader.scheduler.read_ms = leader.now_ms
+    leader.scheduler.note_read("chat", "ann@acme", leader.now_ms)
 
 
 @pytest.mark.parametrize("neighbour", [other_principal, other_space, reader])
@@ -517,7 +517,8 @@ def test_portions_grow_although_an_entry_costs_much_more_than_a_command(bursting
     assert max(map(len, bursting.entries)) >= (PORTION_MS - 2.0) / 0.05 / 2
 
 
-def test_the_documents_of_a_lone_client_are_not_its_neighbours(bursting):
+def test_the_documents_and_reads_of_a_lone_client_are_not_its_neighbours(bursting):
+    bursting.scheduler.note_read("chat", "greedy@acme", bursting.now_ms)
     for key in "abc":
         bursting.scheduler.lane.note_cheap(("chat", key), bursting.now_ms)
     assert largest_batch_of_a_burst(bursting) == 10 * PORTION

@@ -545,3 +545,10 @@ def test_the_slow_lane_serves_the_newest_presumed_documents_first_and_then_the_k
         queue.remove(queue.first())
         assert queue.first() is None
     assert (order, queue.deadline_ms) == (["new", "old", "known 1", "known 2"], math.inf)
+
+
+@pytest.mark.parametrize(("cpu_ms", "charged_ms"), [([4.0, 4.5], 0.5), ([math.inf], 30.0)])
+def test_an_entry_is_not_charged_for_a_stall_if_there_is_a_cpu_clock(cpu_ms, charged_ms):
+    scheduler = Scheduler(clock=iter([100.0, 130.0]).__next__, turn_cpu_ms=iter(cpu_ms).__next__)
+    scheduler.begin_entry()
+    assert scheduler.entry_ms() == charged_ms
