@@ -5,6 +5,7 @@ apart from the entry point, __main__.py. A command's module is imported when the
 
 app.py               the entry point, and the list of all groups and commands; start here
 lazy.py              groups that import a command's module on first use
+startup.py           keeps the garbage collector away from what a command imports
 output.py            text for people, JSON for programs, failures and their next steps
 tables.py            tables of any length
 durations.py         durations, such as 30m

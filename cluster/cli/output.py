@@ -37,6 +37,7 @@ from rich.json import JSON
 from rich.segment import Segment
 from rich.text import Text
 
+from cluster.cli import startup
 from cluster.cli.selection import selecting, with_selection
 from cluster.cli.tables import INDENT, AdaptiveTable, indented
 from cluster.cli.target_options import Folder, Target, add_target_options, keyword
@@ -263,6 +264,7 @@ def command(function: Command, look: str = "", *, has_json: bool = True) -> Call
 
     @functools.wraps(function)
     def run(**options: Any) -> None:
+        startup.resume_collection()
         _OutputFormat.as_json = options.pop("as_json") if added else options.get("as_json", False)
         target = Target(folder=options["folder"]) if is_local else options.get("cluster")
         try:

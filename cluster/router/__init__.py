@@ -24,8 +24,3 @@ http_service.py  (optional) assembles the HTTP and WebSocket handlers
 http_server.py   (optional) the HTTP/1.1 server
 static/          the JavaScript client for browsers
 """
-
-from cluster.router.limits import Limits
-from cluster.router.server import Gateway
-
-__all__ = ["Gateway", "Limits"]

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.errors import InvalidRequest, Unavailable
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from tests.cli.terminal import Finished, called, patience
 from tests.router.echo_backend import EchoBackend
 

@@ -21,7 +21,7 @@ import uvloop
 
 from cluster.client import connect
 from cluster.foundation.session.operations import Kind, Operation
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from tests.router.echo_backend import EchoBackend
 
 PAYLOAD = b'{"text":"hello world, hello world, hello world, hello world, hello world, hello world, hello world!"}'

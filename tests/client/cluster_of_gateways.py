@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from tests.leaks.check import no_leaks
 from tests.router.echo_backend import EchoBackend

@@ -10,8 +10,8 @@ from cluster.foundation.access import Access, Authority, Grant, Role
 from cluster.foundation.security.secrets import Secrets
 from cluster.foundation.security.tls import gateway_context
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
-from cluster.router import Gateway
 from cluster.router.auth.token_identity import TokenIdentity
+from cluster.router.server import Gateway
 from tests.client.cluster_of_gateways import HOST
 from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend

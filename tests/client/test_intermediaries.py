@@ -17,8 +17,8 @@ from cluster.errors import Applied, ClusterError, PermissionDenied, RejectedErro
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.http2.frames import ErrorCode
 from cluster.foundation.http2.status import StatusCode
-from cluster.router import Gateway
 from cluster.router.limits import Limits
+from cluster.router.server import Gateway
 from cluster.tools.transfer.calls import insist
 from cluster.v1 import documents_pb2 as wire
 from tests.client.fake_proxy import FakeProxy, Response, fake_proxy, grpc_status, page, reset

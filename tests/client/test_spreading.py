@@ -11,8 +11,8 @@ import pytest
 from cluster.client import Client, connect
 from cluster.foundation.session.spreading import SpreadRules
 from cluster.foundation.session.steering import Steering
-from cluster.router import Gateway
 from cluster.router.grpc import session
+from cluster.router.server import Gateway
 from tests.client.cluster_of_gateways import Gateways, Relay, gateways
 from tests.foundation.session.leaders import Leaders
 from tests.router.serving import eventually

@@ -8,7 +8,7 @@ from pathlib import Path
 from chaos.live.processes import LiveCluster
 from cluster.sync import connect
 from cluster.tools.local.examples import example
-from cluster.tools.stubs import python_stub
+from cluster.tools.stubs.python import python_stub
 from tests.tools.stubs.generated import loaded, schema_of
 
 BOT = "bot@acme"

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from websockets.frames import Opcode
 
-from cluster.router import Limits
 from cluster.router.http import websocket_sessions
+from cluster.router.limits import Limits
 from tests.foreign import autobahn
 from tests.router.serving import serving
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.tools.local.examples import example
 from tests.foreign import packages
 from tests.router.echo_backend import EchoBackend

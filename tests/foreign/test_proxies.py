@@ -15,7 +15,7 @@ from cluster.client import Refusal, connect
 from cluster.documents.http.requests import REQUEST_HEADER_BYTES_MAX
 from cluster.errors import Applied, HandlerRefused, Unavailable
 from cluster.foundation.session.operations import Reply
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from cluster.tools.local.connections import NamedCluster, by_name
 from cluster.tools.rpc.calls import ask_one

@@ -14,7 +14,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_reflection.v1alpha import reflection_pb2
 
 from chaos.bench import h2load
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.v1 import documents_pb2 as wire
 from tests.foreign.commands import needs, run
 from tests.node.transport.recorder import free_port

@@ -17,8 +17,8 @@ from cluster.foundation.security.certificates import CertificateAuthority
 from cluster.foundation.security.tls import gateway_context
 from cluster.foundation.security.tokens import TokenSigner, TokenVerifier
 from cluster.ids import NodeId
-from cluster.router import Gateway
 from cluster.router.auth.token_identity import TokenIdentity
+from cluster.router.server import Gateway
 from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend
 from tests.router.serving import NOW_MS, Caller

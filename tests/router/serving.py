@@ -13,7 +13,8 @@ from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-unty
 from grpc import aio
 
 from cluster.foundation.session.identity import new_identity
-from cluster.router import Gateway, Limits
+from cluster.router.limits import Limits
+from cluster.router.server import Gateway
 from cluster.v1 import documents_pb2 as wire
 from tests.leaks.check import running
 from tests.router.echo_backend import EchoBackend

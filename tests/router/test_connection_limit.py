@@ -11,7 +11,8 @@ from grpc import aio
 from cluster.client import connect
 from cluster.errors import Unavailable
 from cluster.health import check
-from cluster.router import Limits, rejection
+from cluster.router import rejection
+from cluster.router.limits import Limits
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http_serving import Browser
 from tests.router.serving import Caller, info_of, serving

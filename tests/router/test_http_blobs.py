@@ -7,11 +7,11 @@ from typing import Any
 
 from cluster.documents.state.values.blob import Blob, as_sent
 from cluster.foundation.session.operations import Failure, Reply
-from cluster.router import Limits
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.http.app import HttpEdge
 from cluster.router.http.guard import Message
 from cluster.router.http.watch import SseWatches
+from cluster.router.limits import Limits
 from cluster.shard.storage.files import PART_BYTES
 from tests.router.albums import ALBUM, got, send
 from tests.router.echo_backend import EchoBackend

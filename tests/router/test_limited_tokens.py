@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.errors import Unauthenticated
 from cluster.foundation.access import Access, Revocation
 from cluster.foundation.security.tokens import TokenVerifier
-from cluster.router import Limits
+from cluster.router.limits import Limits
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.router.http.secure_browser import SecureBrowser

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from cluster.foundation.access import Authority, Issuer
 from cluster.foundation.session.operations import Kind
-from cluster.router import Limits
 from cluster.router.auth.identity import Caller as Proven
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.http import websocket_sessions
+from cluster.router.limits import Limits
 from cluster.router.sessions.session import Dependencies, Session
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend

@@ -20,12 +20,12 @@ from cluster.foundation.http2.limits import Http2Limits
 from cluster.foundation.security.tls import gateway_context
 from cluster.foundation.security.tokens import LEEWAY_S, TokenSigner
 from cluster.foundation.session.identity import new_identity
-from cluster.router import Gateway
 from cluster.router.auth import audit
 from cluster.router.auth.stream_token import StreamToken
 from cluster.router.calls import while_token_valid
 from cluster.router.grpc.session import GrpcSession
 from cluster.router.port_state import PortState
+from cluster.router.server import Gateway
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend

@@ -35,7 +35,7 @@ from cluster.foundation.humanize import counted
 from cluster.foundation.suggestions import moot
 from cluster.foundation.text_files import json_of, text_of
 from cluster.ids import DocumentId, Position
-from cluster.tools.transfer.exporting import pages_of
+from cluster.tools.transfer.calls import pages_of
 
 Address = Annotated[str, typer.Argument(help="Document address: SPACE/KEY.", metavar="DOCUMENT")]
 Payload = Annotated[

@@ -7,8 +7,3 @@ names.py       name allocation and schema helpers that both generators share
 
 The output depends only on the schema, so a generated file can be committed and checked for changes later.
 """
-
-from cluster.tools.stubs.python import python_stub
-from cluster.tools.stubs.typescript import typescript_stub
-
-__all__ = ["python_stub", "typescript_stub"]

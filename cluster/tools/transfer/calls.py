@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.foundation.consent import Plan
+from cluster.shard.model.purge_summary import Markers, merge_markers
 
 PATIENCE_S: Final = 60.0
 """How long a step is retried. It covers several elections."""
@@ -110,3 +111,22 @@ async def insist(admin: Admin, method: str, **fields: Any) -> Any:
                 raise
             in_doubt = error.applied is Applied.UNKNOWN
             await backoff.wait(error)
+
+
+async def pages_of(
+    admin: Admin, space: str, page_size: int = 0, erased: Markers | None = None, **options: bool
+) -> AsyncIterator[Any]:
+    """Yield the `ExportedDocument` entries of each page of a space, with its retired keys. `options` go into the request.
+
+    erased: collects the markers of the erased keys.
+    """
+    token = ""
+    while True:
+        page = await insist(
+            admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True, **options
+        )
+        if erased is not None:
+            erased |= merge_markers(erased, dict(page.erased))
+        yield page.documents
+        if not (token := page.next_page_token):
+            return

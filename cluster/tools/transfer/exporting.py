@@ -7,7 +7,6 @@ all of that state's files, or it is named as omitted.
 from __future__ import annotations
 
 import shutil
-from collections.abc import AsyncIterator
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final
 
@@ -18,10 +17,10 @@ from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
 from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.failed_commands import decode_failures
-from cluster.shard.model.purge_summary import Markers, merge_markers
+from cluster.shard.model.purge_summary import Markers
 from cluster.shard.storage.files import PART_BYTES, part_count
 from cluster.tools.transfer import state_json
-from cluster.tools.transfer.calls import Admin, Report, insist
+from cluster.tools.transfer.calls import Admin, Report, insist, pages_of
 from cluster.tools.transfer.deployments import code_records
 from cluster.tools.transfer.export_file import (
     FORMAT,
@@ -68,25 +67,6 @@ def from_own_replicas(node: Admin) -> Admin:
         return await node(method, **fields)
 
     return admin
-
-
-async def pages_of(
-    admin: Admin, space: str, page_size: int = 0, erased: Markers | None = None, **options: bool
-) -> AsyncIterator[Any]:
-    """Yield the `ExportedDocument` entries of each page of a space, with its retired keys. `options` go into the request.
-
-    erased: collects the markers of the erased keys.
-    """
-    token = ""
-    while True:
-        page = await insist(
-            admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True, **options
-        )
-        if erased is not None:
-            erased |= merge_markers(erased, dict(page.erased))
-        yield page.documents
-        if not (token := page.next_page_token):
-            return
 
 
 class _DocumentWriter:

@@ -9,7 +9,7 @@ from cluster.client import Client, Settings, connect
 from cluster.errors import LeaderOutOfReach
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Operation, Reply
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from tests.client.cluster_of_gateways import HOST, Gateways, Relay, gateways
 from tests.leaks.check import no_leaks
 from tests.router.echo_backend import EchoBackend, EchoStream

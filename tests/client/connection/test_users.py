@@ -19,8 +19,8 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.foundation.session.operations import Kind
-from cluster.router import Gateway
 from cluster.router.grpc import shared_stream
+from cluster.router.server import Gateway
 from tests.client.cluster_of_gateways import Relay, gateways
 from tests.client.connection.servers import QUICK, SHOP, nodes, shop
 from tests.client.secure_gateway import secure_gateway

@@ -10,7 +10,8 @@ from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code, Invocation
 from cluster.ids import DocumentId, Principal
-from cluster.tools.stubs import python_stub, typescript_stub
+from cluster.tools.stubs.python import python_stub
+from cluster.tools.stubs.typescript import typescript_stub
 from tests.documents.declaration.view_validation import validate_view, validated_views
 from tests.seeds import seeds, thinned
 from tests.tools.stubs.generated import loaded

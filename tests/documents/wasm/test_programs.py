@@ -24,7 +24,7 @@ from cluster.documents.wasm.engine.interpreter import JavaScript
 from cluster.errors import HandlerRefused, InvalidBundle
 from cluster.ids import DocumentId, Principal
 from cluster.pytest_plugin import Simulate
-from cluster.tools.stubs import python_stub
+from cluster.tools.stubs.python import python_stub
 from tests.documents.wasm.auctions import ANN, Auction
 from tests.documents.wasm.program_bundles import PROGRAM, bundle
 from tests.stored_bundles import stored

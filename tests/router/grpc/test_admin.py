@@ -12,8 +12,8 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from cluster.errors import Unavailable, UnknownSpace
-from cluster.router import Gateway
 from cluster.router.grpc.admin import PIECE, _from_large_dict, from_dict, to_dict
+from cluster.router.server import Gateway
 from cluster.shard.apply import imports
 from cluster.shard.system.program import BUNDLE_BYTES_MAX
 from cluster.v1 import admin_pb2

@@ -12,8 +12,8 @@ from typing import Any
 import grpc
 import pytest
 
-from cluster.router import Limits
 from cluster.router.grpc import shared_stream
+from cluster.router.limits import Limits
 from cluster.v1 import documents_pb2 as wire
 from tests.router.grpc.streams import frame, hear, read, sends, shared
 from tests.router.mutations import mutated, no_fault_of_ours

@@ -19,9 +19,10 @@ from cluster.foundation.http2.headers import literal
 from cluster.foundation.http2.server import call
 from cluster.foundation.http2.server.request_budget import ClientQuota, RequestBudget
 from cluster.health import check
-from cluster.router import Limits, http_server, rejection
+from cluster.router import http_server, rejection
 from cluster.router.http.app import RULES
 from cluster.router.http.guard import Guard, Site
+from cluster.router.limits import Limits
 from tests.router.http.secure_browser import SecureBrowser, opened_to
 from tests.router.http_serving import Browser, MemoryBackend
 from tests.router.live_serving import socket

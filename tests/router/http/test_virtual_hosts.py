@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from cluster.router import Limits
 from cluster.router.http.fast_path import FastPathHandler
+from cluster.router.limits import Limits
 from cluster.router.sessions.session import Dependencies
 from cluster.shard.model.code.deployments import RECENT_CODES_MAX
 from cluster.shard.model.settings import SettingsIndex, SpaceSettings

@@ -12,9 +12,9 @@ import pytest
 from cluster.errors import ClusterError, Overloaded, Unavailable
 from cluster.examples import market
 from cluster.foundation.session.operations import Kind, Operation
-from cluster.router import Limits
 from cluster.router.http import watch
 from cluster.router.http.watch import SseWatches
+from cluster.router.limits import Limits
 from tests.router.echo_backend import EchoBackend
 from tests.router.http.exchanges import WATCH, watching
 from tests.router.http_serving import TIMEOUT_S, Browser, browsing

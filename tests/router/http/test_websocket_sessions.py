@@ -19,11 +19,11 @@ from cluster.foundation.http2.link import taken_since
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Delta
 from cluster.foundation.session.steering import Steering
-from cluster.router import Limits
 from cluster.router.auth.token_identity import TokenIdentity
 from cluster.router.http import websocket_sessions
 from cluster.router.http.websocket_protocol import FrameParser
 from cluster.router.http_server import HttpGateway
+from cluster.router.limits import Limits
 from cluster.router.sessions.session import Dependencies
 from tests.counting import count_lines
 from tests.foundation.session.leaders import Leaders

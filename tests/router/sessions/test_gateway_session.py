@@ -14,7 +14,7 @@ from cluster.foundation.session.forgotten_keys import GATEWAY_KEPT_MS
 from cluster.foundation.session.identity import NUMBERS_PER_MS, is_gateway_session, made_by_gateway
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
 from cluster.foundation.session.table import Answer, SessionDecision, SessionTable
-from cluster.router import Limits
+from cluster.router.limits import Limits
 from cluster.router.sessions.gateway_session import GatewaySession
 from cluster.router.sessions.retries import REPLY_EVICTED, Retries
 from cluster.router.sessions.unary import Attempt, UnaryCalls

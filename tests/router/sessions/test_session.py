@@ -12,9 +12,9 @@ import pytest
 from cluster.errors import ClusterError, ConfigurationInvalid, Overloaded
 from cluster.foundation.session.identity import new_identity
 from cluster.foundation.session.operations import Delta, Kind, Operation
-from cluster.router import Limits
 from cluster.router.auth import identity
 from cluster.router.grpc import session as session_grpc
+from cluster.router.limits import Limits
 from cluster.router.port_state import PortState
 from cluster.router.sessions.session import Dependencies, Session
 from cluster.v1 import documents_pb2 as wire

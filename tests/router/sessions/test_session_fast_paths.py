@@ -10,9 +10,8 @@ import pytest
 
 from cluster.errors import ClusterError
 from cluster.foundation.session.operations import Reply
-from cluster.router import Limits
 from cluster.router.auth.identity import Caller
-from cluster.router.limits import BURST_BYTES_MAX, NUMBER_MAX
+from cluster.router.limits import BURST_BYTES_MAX, NUMBER_MAX, Limits
 from cluster.router.sessions import frames
 from cluster.router.sessions.session import Dependencies, Session
 from cluster.v1 import documents_pb2 as wire

@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from cluster.foundation.session.operations import Failure, Kind, Operation, Reply
-from cluster.router import Limits
+from cluster.router.limits import Limits
 from cluster.router.sessions.unary import SWEEP_MS, UnaryCalls
 from cluster.v1 import documents_pb2 as wire
 from tests.router.echo_backend import EchoBackend

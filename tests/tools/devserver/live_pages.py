@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.live_backend import DevelopmentBackend
 from tests.project.code_blocks import ROOT, blocks

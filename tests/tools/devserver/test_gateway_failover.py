@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.live_backend import DevelopmentBackend

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from cluster.foundation.access import REVOKED_AHEAD_S, Authority, Revocation
-from cluster.router import Gateway
+from cluster.router.server import Gateway
 from cluster.router.sessions.session import Dependencies
 from tests.router.secure import AUTHORITY, token_of
 from tests.router.serving import eventually

@@ -3,7 +3,7 @@
 import ast
 from itertools import product
 
-from cluster.tools.stubs import python_stub
+from cluster.tools.stubs.python import python_stub
 from tests.documents.conftest import handler_source, loaded
 
 PARTS = ['"', '""', "\\", "a", "\0", "\ud800", "\n"]

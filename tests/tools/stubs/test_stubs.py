@@ -21,7 +21,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import Applied, InvalidPayload, UnknownChannel
 from cluster.tools.local.examples import EXAMPLES, example
 from cluster.tools.projects.scaffold import Template, project_files
-from cluster.tools.stubs import python_stub, typescript_stub
+from cluster.tools.stubs.python import python_stub
+from cluster.tools.stubs.typescript import typescript_stub
 from tests.cli.terminal import called, moot
 from tests.foreign import packages
 from tests.simulate.guide_documents import document_types

@@ -18,7 +18,8 @@ from cluster.router.grpc.typed.api import Api
 from cluster.router.grpc.typed.changes import typed_changes
 from cluster.router.grpc.typed.files import proto_text
 from cluster.router.grpc.typed.translator import Translator
-from cluster.tools.stubs import python_stub, typescript_stub
+from cluster.tools.stubs.python import python_stub
+from cluster.tools.stubs.typescript import typescript_stub
 from tests.stored_bundles import stored
 
 HEAD = """from dataclasses import dataclass

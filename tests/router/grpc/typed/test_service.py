@@ -17,10 +17,10 @@ from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.errors import CodeMissing
 from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.operations import Delta, Kind, Reply
-from cluster.router import Gateway
 from cluster.router.grpc.typed.service import VIEW_BYTES_MAX, TypedServices
 from cluster.router.grpc.typed.translator import Translator
 from cluster.router.limits import Limits
+from cluster.router.server import Gateway
 from cluster.shard.model.code.program_cache import ProgramCache
 from tests.documents.wasm import auctions, program_bundles
 from tests.router.grpc.typed.callers import ALICE, discover, error_of
