@@ -23,7 +23,6 @@ from cluster.foundation.command_errors import Unreachable, WrongUsage
 from cluster.ids import DocumentId
 from cluster.node.transport.dialling import dial
 from cluster.tools.local.connections import NamedCluster, checked_principal
-from cluster.tools.local.local_cluster import AddressTaken, forget_removed
 from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all, ask_one
 
 OPEN_TIMEOUT_MS: Final = 2_000
@@ -76,6 +75,8 @@ class Cluster(Target):
     def forget(self, removed: Collection[str]) -> None:
         """Drop removed nodes from the registry of a local cluster."""
         if self.access.local:
+            from cluster.tools.local.local_cluster import forget_removed
+
             forget_removed(removed, self.folder)
 
     def client(self, who: str = "", **options: Any) -> contextlib.AbstractAsyncContextManager[Client]:
@@ -147,7 +148,7 @@ async def open_client(access: NamedCluster, who: str = "", **options: Any) -> As
         try:
             access.check(address)
             addresses.append(address)
-        except AddressTaken as error:
+        except Unavailable as error:
             taken = taken or error
 
     for index, address in enumerate(addresses):

@@ -27,7 +27,6 @@ from cluster.client.credentials import Token, certificate_of, from_command
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.command_errors import Unreachable, WrongUsage
 from cluster.tools.local.connections import NamedCluster, access_to_local, access_to_node, by_name, principal_of
-from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
 
 def resolve_cluster(target: Target) -> NamedCluster:
@@ -46,6 +45,12 @@ def resolve_cluster(target: Target) -> NamedCluster:
         return _access_from_context(Contexts.of_user(os.environ).find(target.context or variable), listed, target.ca)
     if listed:
         return _access_from_options(listed, target)
+    return _access_by_default(target)
+
+
+def _access_by_default(target: Target) -> NamedCluster:
+    """Return the local cluster, or else the default context."""
+    from cluster.tools.local.local_cluster import LocalCluster, NoCluster
 
     saved = Contexts.of_user(os.environ)
     try:

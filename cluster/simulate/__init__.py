@@ -29,10 +29,24 @@ Nothing is mocked: as on a real node, commands pass through the session protocol
 fan-out to viewers.
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from cluster.documents.runtime import Settings
-from cluster.simulate.connection import Screen
-from cluster.simulate.document import Asked, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
-from cluster.simulate.noninterference import Inconclusive, Leak, assert_hidden
 
 __all__ = ["Asked", "Inconclusive", "Leak", "Screen", "Settings", "Simulation", "Visitor", "assert_hidden", "load", "simulate"]
+
+if TYPE_CHECKING:
+    from cluster.simulate.connection import Screen
+    from cluster.simulate.document import Asked, Simulation, Visitor, simulate
+    from cluster.simulate.noninterference import Inconclusive, Leak, assert_hidden
+else:
+
+    def __getattr__(name: str) -> object:
+        """Import the names that need a node on first use, because `moot deploy` reads projects with this package."""
+        if name in __all__:
+            for module in (".connection", ".document", ".noninterference"):
+                if found := getattr(import_module(module, __name__), name, None):
+                    return found
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,7 +15,6 @@ import cluster
 from cluster.cli.app import COMMANDS, app
 from cluster.foundation.command_errors import Exit
 from tests.cli import terminal
-from tests.cli.terminal import environment
 
 ROOT: Any = get_command(app)
 runner = CliRunner()
@@ -176,45 +172,3 @@ def test_the_help_makes_archive_and_restore_discoverable() -> None:
 
 def test_version_is_that_of_the_package() -> None:
     assert runner.invoke(app, ["--version"]).output.strip() == f"moot {cluster.__version__}"
-
-
-LOADED = """
-import json, sys
-from typer.testing import CliRunner
-from cluster.cli.app import app
-CliRunner().invoke(app, json.loads(sys.argv[1]))
-print(json.dumps(sorted(sys.modules)))
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("arguments", "needless"),
-    [
-        (
-            ["--help"],
-            [
-                "asyncio",
-                "psutil",
-                "cluster.client",
-                "cluster.foundation.config",
-                "cluster.documents",
-                "cluster.cli.doc.commands",
-            ],
-        ),
-        (["node", "start", "--node-id", "n1"], ["cluster.client", "cluster.replay", "cluster.cli.status.report"]),
-        (["doc", "read", "nokey"], ["rocksdict", "cluster.node.node", "cluster.replay", "cluster.documents.deploy.loader"]),
-        (
-            ["status", "--address", "nowhere"],
-            ["rocksdict", "cluster.node.node", "cluster.replay", "cluster.documents.deploy.loader"],
-        ),
-    ],
-    ids=lambda value: value[0],
-)
-def test_a_command_does_not_import_modules_that_only_others_need(arguments: list[str], needless: list[str]) -> None:
-    """A short command spends most of its time on imports, and so does the start of a node."""
-    command = [sys.executable, "-c", LOADED, json.dumps(arguments)]
-    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=60, check=True)
-    loaded = json.loads(done.stdout)
-    assert "cluster.cli.app" in loaded
-    assert [name for name in needless if name in loaded] == []

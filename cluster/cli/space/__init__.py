@@ -13,7 +13,8 @@ rebuilding.py      rebuilds the bundles that a source may have given
 restore_fields.py  `moot space restore-fields`
 explain.py         `moot space explain`
 schema.py          `moot space schema`
-transfer.py        `moot space export`, `import`
+exporting.py       `moot space export`
+importing.py       `moot space import`
 restore.py         `moot space restore`
 fork.py            `moot space fork`
 settings.py        `moot space settings`

@@ -33,7 +33,7 @@ from cluster.shard.apply.run import Run, begin_incarnation
 from cluster.shard.model.code.program_cache import ProgramCache
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
-from cluster.shard.model.entries import RULES
+from cluster.shard.model.entries import DELETED, RETIRED, RULES, TOMBSTONES
 from cluster.shard.model.failed_commands import KEPT_BYTES_MAX, NO_FAILURES, FailedCommands
 from cluster.shard.model.metadata_cache import MetadataCache
 
@@ -41,13 +41,8 @@ STATE_BYTES_MAX: Final = Settings().state_bytes_max
 INDEX_MAX: Final = INTEGER_MAX // 2
 """The highest index that can be imported, which leaves room for later commands."""
 DIGEST_BYTES: Final = 12
-RETIRED: Final = msgspec.msgpack.encode(None)
-"""The state of a retired key. A node of release 0.8 rejects it, whereas it would ignore a flag and run the constructor."""
 RETIRED_PROTOCOL_VERSION: Final = 9
-"""The peer version of the nodes that can apply such an import."""
-DELETED: Final = msgspec.msgpack.encode(False)
-"""The state of any other deleted document. It is imported only with failed commands, and so from log version 9 on."""
-TOMBSTONES: Final = (RETIRED, DELETED)
+"""The peer version of the nodes that can apply the import of a retired key."""
 
 
 class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -19,10 +19,9 @@ from msgspec import Struct
 from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Operation
 from cluster.ids import DocumentId
-from cluster.shard.apply.imports import DELETED, RETIRED
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, DocumentCheckpoint, LiveDocument, decode_record
-from cluster.shard.model.entries import CommandKind, decode_row
+from cluster.shard.model.entries import DELETED, RETIRED, CommandKind, decode_row
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.failed_commands import NO_FAILURES, FailedCommands
 from cluster.shard.model.purge_summary import Markers, marker_of

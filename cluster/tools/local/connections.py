@@ -6,14 +6,16 @@ import getpass
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.credentials import certificate_of
 from cluster.errors import InvalidName
 from cluster.foundation.command_errors import START_NODES, WrongUsage
 from cluster.ids import Principal
-from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.rpc.calls import ClusterAccess
+
+if TYPE_CHECKING:
+    from cluster.tools.local.local_cluster import LocalCluster
 
 LOCAL_NAME: Final = "localhost"
 """Every node has a certificate from the cluster's CA for this name, even if it serves a public certificate for others."""

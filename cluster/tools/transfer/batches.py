@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from cluster.errors import Applied, BalanceExhausted, ConsentRequired, Unavailable, UnknownSpace
 from cluster.foundation.consent import read_plan
-from cluster.shard.apply.imports import TOMBSTONES
+from cluster.shard.model.entries import TOMBSTONES
 from cluster.tools.transfer.calls import Admin, Backoff, Problem, Report, insist, refusal_of
 from cluster.v1 import admin_pb2
 

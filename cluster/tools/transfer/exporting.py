@@ -15,7 +15,7 @@ from msgspec import Raw
 from cluster.documents.handlers.alarms import waits_of
 from cluster.documents.state.blob_store import files_of
 from cluster.errors import FileGone, UnknownBlob
-from cluster.shard.apply.imports import DELETED, RETIRED
+from cluster.shard.model.entries import DELETED, RETIRED
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.model.purge_summary import Markers
 from cluster.shard.storage.files import PART_BYTES, part_count

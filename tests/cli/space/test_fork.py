@@ -19,8 +19,8 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
 from cluster.replay.timeline import end
-from cluster.shard.apply.imports import RETIRED
 from cluster.shard.model.document import decode_record
+from cluster.shard.model.entries import RETIRED
 from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.router.echo_backend import Document, EchoStream
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.cli import cluster_calls
-from cluster.cli.space import transfer
+from cluster.cli.space import exporting, importing
 from cluster.errors import Unavailable
 from cluster.foundation.command_errors import Exit
 from tests.cli.stub_cluster import StubCluster, returning
@@ -26,8 +26,8 @@ def cluster(monkeypatch, tmp_path):
     async def sleep(seconds):
         cluster.pauses.append(seconds)
 
-    monkeypatch.setattr(transfer, "export_space", export_space)
-    monkeypatch.setattr(transfer, "asyncio", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(exporting, "export_space", export_space)
+    monkeypatch.setattr(exporting, "asyncio", SimpleNamespace(sleep=sleep))
     monkeypatch.setattr(cluster_calls, "_refusal", returning(""))
     return cluster
 
@@ -44,7 +44,7 @@ def test_an_export_waits_briefly_for_its_node_and_then_writes_nothing(cluster):
     done = cluster.moot("space export chat chat.jsonl --node n2")
     assert (done.code, list(cluster.folder.iterdir())) == (Exit.REFUSED, [])
     assert "n2 cannot be reached, and only it can export its replicas" in done.err
-    assert cluster.pauses == [transfer.REACH_PAUSE_S] * transfer.REACH_ATTEMPTS
+    assert cluster.pauses == [exporting.REACH_PAUSE_S] * exporting.REACH_ATTEMPTS
 
 
 def test_an_import_counts_the_documents_that_were_already_present(cluster, monkeypatch):
@@ -52,6 +52,6 @@ def test_an_import_counts_the_documents_that_were_already_present(cluster, monke
         report.transferred = 2
         report.existing = 1
 
-    monkeypatch.setattr(transfer, "import_rows", import_rows)
+    monkeypatch.setattr(importing, "import_rows", import_rows)
     (cluster.folder / "rows.csv").write_text("key\na\nb\nc\n")
     assert cluster.moot("space import chat rows.csv --key key").out == "imported 2 documents into chat; 1 already present\n"

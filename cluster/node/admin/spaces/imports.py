@@ -45,8 +45,8 @@ from cluster.node.admin.spaces.removals import (
 from cluster.node.admin.spaces.transfer import fetch_code_hashes
 from cluster.node.system_document import COMMAND_TIMEOUT_MS, send_until_answered
 from cluster.shard.apply.drafts import NO_PARAMETERS
-from cluster.shard.apply.imports import TOMBSTONES, ImportOrder
-from cluster.shard.model.entries import RULES, importer_of
+from cluster.shard.apply.imports import ImportOrder
+from cluster.shard.model.entries import RULES, TOMBSTONES, importer_of
 from cluster.shard.model.failed_commands import decode_failures
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.reads.export_pages import PAGE_STATUSES, KeyStatus, Status, digest_of
