@@ -10,6 +10,7 @@ const INERT = /^((image|audio|video|font)\/(?![^;]*xml)[\w.-]+|text\/(plain|csv|
 async function base64(part) {
   const bytes = new Uint8Array(await part.arrayBuffer());
   if (bytes.toBase64) return bytes.toBase64();
+  if (globalThis.Buffer?.from) return globalThis.Buffer.from(bytes.buffer).toString("base64");
   let text = "";
   for (let at = 0; at < bytes.length; at += 8192) text += String.fromCharCode.apply(null, bytes.subarray(at, at + 8192));
   return btoa(text);
@@ -18,6 +19,7 @@ async function base64(part) {
 /** A loop, because `Uint8Array.from` with a function takes twenty times as long. */
 function bytesOf(data) {
   if (Uint8Array.fromBase64) return Uint8Array.fromBase64(data);
+  if (globalThis.Buffer?.from) return globalThis.Buffer.from(data, "base64");
   const text = atob(data);
   const bytes = new Uint8Array(text.length);
   for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
