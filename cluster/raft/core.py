@@ -349,7 +349,7 @@ class Raft:
         state.effects = NOTHING_ASKED
         if state.config.invariants_checked:
             state.invariants_all()
-        elif effects.role_changed or state.quiesced:
+        else:
             state.invariants()
         return effects
 
