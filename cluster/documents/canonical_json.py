@@ -16,7 +16,7 @@ import math
 import re
 from decimal import Decimal
 from itertools import accumulate
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -34,6 +34,8 @@ _STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _NOT_BRACKETS_OR_QUOTES: Final = _NOT_BRACKETS.replace(b'"', b"")
 _NOT_BEFORE_VALUES: Final = bytes(set(range(256)) - set(b",[{"))
+_NOT_OPENING: Final = bytes(set(range(256)) - set(b"[{"))
+_CONTAINERS: Final = frozenset((dict, list))
 _LEVELS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change in nesting depth, as a signed byte: +1 or -1."""
 
@@ -121,13 +123,15 @@ def encodable(text: str) -> str:
 def conversion_steps(value: object) -> int:
     """Return the cost in steps of converting decoded JSON to handler arguments. The cost depends only on the value."""
     steps = 0
-    pending = [value]
-    while pending:
-        item = pending.pop()
-        inside = item.values() if isinstance(item, dict) else item if isinstance(item, list) else ()
-        steps += ARRAY_STEPS + VALUE_STEPS * len(inside)
-        pending += [each for each in paced(inside) if each.__class__ is list or each.__class__ is dict]
-    return steps
+    level: list[Any] = [value if isinstance(value, dict | list) else ()]
+    while True:
+        inside: list[object] = []
+        for container in paced(level):
+            inside += container.values() if isinstance(container, dict) else container
+        steps += ARRAY_STEPS * len(level) + VALUE_STEPS * len(inside)
+        if _CONTAINERS.isdisjoint(map(type, paced(inside))):
+            return steps
+        level = [each for each in paced(inside) if type(each) in _CONTAINERS]
 
 
 def estimate_values(payload: bytes) -> int:
@@ -157,7 +161,11 @@ def in_range(value: object) -> bool:
 
 def _check_nesting(payload: bytes, depth_max: int) -> None:
     """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
-    if payload.count(b"[") + payload.count(b"{") <= depth_max:
+    if len(payload) < SMALL_BYTES:
+        opened = payload.count(b"[") + payload.count(b"{")
+    else:
+        opened = len(payload.translate(None, _NOT_OPENING))  # slower to start, but much faster per byte
+    if opened <= depth_max:
         return
     pause_point()
     if b'\\"' not in payload:  # every quote then delimits a string, and most strings can be dropped without a search

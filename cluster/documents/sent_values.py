@@ -77,8 +77,17 @@ def sendable(value: Any) -> Any:
         raise (InvalidPayload(message, field=path[0]) if path else InvalidPayload(message)) from None
 
 
-def with_stored_enums(value: Any, parents: tuple[int, ...] = ()) -> Any:
+def with_stored_enums(value: Any) -> Any:
     """Replace the Enum members in dicts, lists and tuples with their stored form, which is how the test kit sends them."""
+    with suppress(RecursionError):  # `encode` reports it
+        if _is_plain(value):
+            return value
+    return _replace_enums(value, ())
+
+
+def _replace_enums(value: Any, parents: tuple[int, ...]) -> Any:
+    if type(value) in _SCALARS:
+        return value
     if isinstance(value, Enum):
         with suppress(TypeError):  # documents cannot declare this class, such as a Flag
             return json_form(value)
@@ -86,9 +95,9 @@ def with_stored_enums(value: Any, parents: tuple[int, ...] = ()) -> Any:
         return value  # `encode` reports it
     parents += (id(value),)
     if isinstance(value, dict):
-        return {with_stored_enums(key, parents): with_stored_enums(item, parents) for key, item in value.items()}
+        return {_replace_enums(key, parents): _replace_enums(item, parents) for key, item in value.items()}
     if type(value) in (list, tuple):
-        return tuple(with_stored_enums(item, parents) for item in value)
+        return tuple(_replace_enums(item, parents) for item in value)
     return value
 
 

@@ -44,7 +44,8 @@ from cluster.documents.state.values.dicts import DictType, Keyed
 from cluster.documents.state.values.frozen import FrozenType
 from cluster.documents.state.values.index import Indexes
 from cluster.documents.state.values.lists import List, ListType
-from cluster.documents.state.values.nested_types import types_within
+from cluster.documents.state.values.nested_types import inner_types, types_within
+from cluster.documents.state.values.scalars import EnumType
 from cluster.documents.state.values.sets import OrderedSetType
 from cluster.documents.state.values.table import TableType
 from cluster.documents.state.values.tuples import FixedTupleType, TupleType
@@ -126,12 +127,14 @@ class BlobFields:
     """The fields of a document class that can hold blobs.
 
     fields: their types by name. Empty for most classes.
+    inert: the types within the document in whose values a search for blobs finds none.
     """
 
-    __slots__ = ("_held", "fields")
+    __slots__ = ("_held", "fields", "inert")
 
     def __init__(self, fields: dict[str, FieldSpec]) -> None:
         self.fields = {name: spec.type for name, spec in fields.items() if holds_blobs(spec.type)}
+        self.inert = _inert_types([spec.type for spec in fields.values()] if self.fields else [])
         self._held: dict[MembersType, list[tuple[str, StateType]]] = {}
 
     def all(self, root: StateRoot) -> Iterator[Blob]:
@@ -242,7 +245,8 @@ class DocumentBlobs:
             elif not isinstance(content, int) and content is not blob.data:
                 provide(blob, content)  # share one copy of identical contents
 
-        if any(_mentions(restored_by(entry)) and not _is_of_index(entry) for entry in journal.undo):
+        inert = self._fields.inert
+        if any(_mentions(restored_by(entry), inert) and not _is_of_index(entry) for entry in journal.undo):
             named = {blob.hash for blob in self._fields.all(self._root)}
             for hash in [hash for hash in stored if hash not in named]:
                 content = stored.pop(hash)
@@ -253,7 +257,7 @@ class DocumentBlobs:
         """Detach and return the blobs in the writes, so that the ring buffer of changes does not retain their contents."""
         found: list[Blob] = []
         for _, path, kind, plain, _ in log:
-            if kind is not None and path[0] in self._fields.fields:
+            if kind is not None and path[0] in self._fields.fields and kind not in self._fields.inert:
                 for reference in references(plain):
                     if reference.blob is not None:
                         found.append(reference.blob)
@@ -310,8 +314,34 @@ def _is_of_index(entry: tuple[Any, ...]) -> bool:
     return isinstance(getattr(entry[0], "__self__", None), Indexes)
 
 
-def _mentions(value: object) -> bool:
-    """Whether a value that a rollback would restore may contain a blob."""
+def _inert_types(kinds: list[StateType]) -> frozenset[StateType]:
+    """Return the types within these for whose values `_mentions` is always false."""
+    within = types_within(kinds, _searched_types)
+    return frozenset(kind for kind in within if not any(map(_may_show_blob, types_within([kind], _searched_types))))
+
+
+def _searched_types(kind: StateType) -> list[StateType]:
+    return [kind.key, kind.value] if isinstance(kind, DictType) else inner_types(kind)
+
+
+def _may_show_blob(kind: StateType) -> bool:
+    """Whether `_mentions` may find a blob in a value, apart from the values of its inner types.
+
+    It also searches Enum members and the class variables of dataclasses, and the steps of a command depend on its answer.
+    """
+    if isinstance(kind, EnumType):
+        return issubclass(kind.of, tuple) or bool(_attributes(kind.of))
+    if isinstance(kind, FrozenType):
+        return not kind.fields.keys() >= set(_attributes(kind.of))
+    return isinstance(kind, BlobType)
+
+
+def _attributes(cls: type) -> Iterable[str]:
+    return getattr(cls, "__dataclass_fields__", ()) or getattr(cls, "__struct_fields__", ())
+
+
+def _mentions(value: object, inert: frozenset[StateType]) -> bool:
+    """Whether a value that a rollback would restore may contain a blob. It skips the nodes of the `inert` types."""
     pending = [value]
     while pending:
         item = pending.pop()
@@ -324,12 +354,11 @@ def _mentions(value: object) -> bool:
             pending.extend(item.keys())  # type: ignore[attr-defined]
             pending.extend(item.values())  # type: ignore[attr-defined]
         elif isinstance(item, Record):
-            pending.extend(item.__dict__.values())
-        elif isinstance(item, Keyed):
-            pending.append(item._items)
-        elif isinstance(item, List):
-            pending.extend(item._items)
-        else:
-            names: Iterable[str] = getattr(kind, "__dataclass_fields__", ()) or getattr(kind, "__struct_fields__", ())
+            if type(item)._record_type not in inert:
+                pending.extend(item.__dict__.values())
+        elif isinstance(item, Keyed | List):
+            if item._type not in inert:  # type: ignore[union-attr]
+                pending.append(item._items)
+        elif names := _attributes(kind):
             pending.extend(getattr(item, name, None) for name in names)
     return False

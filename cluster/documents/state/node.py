@@ -18,12 +18,14 @@ different reads.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited, pause_point
+from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited, paced, pause_point
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
+from cluster.documents.state.values.columns import flattened
 from cluster.documents.stored_formats.rules import STORED_OBJECTS, VALIDATION_STEPS
 
 if TYPE_CHECKING:
@@ -37,6 +39,9 @@ DEPTH_MAX = 32
 
 N = TypeVar("N", bound="Node")
 T = TypeVar("T")
+
+Family = tuple[Iterable["Node"], list[Any]]
+"""(parents, children): nodes of one type, each with its parent at the same position. A child may be None."""
 
 
 class Node:
@@ -53,6 +58,8 @@ class Node:
     """Whether the children's slots are positions. Positions are only hints, and may differ between replicas."""
     _moot_has_alike: ClassVar[bool] = False
     """Whether a new node may hold the same child twice. True only for a Record with two fields of the same type."""
+    _moot_is_wide: Any = False
+    """Whether the node has so many children that a walk is faster by `_moot_families`. A property of the containers."""
     _key_field: str | None = None
     """The key field of the rows. Set only on a Table."""
     _indexes: Indexes | None = None
@@ -66,11 +73,18 @@ class Node:
         """Return the direct child nodes, each with its slot."""
         return ()
 
+    def _moot_families(self, alike: list[Any]) -> Iterable[Family]:
+        """Return the direct children of many nodes that have this node's type. Agrees with `_moot_parts`."""
+        return ()
+
     def _moot_unlink(self) -> None:
         """Break the reference cycles of a tree that is no longer used, so that reference counting frees it."""
         parents = [self]
         for parent in parents:
             pause_point()
+            if parent._moot_is_wide:
+                _unlink_alike([parent])
+                continue
             for _, child in parent._moot_parts():
                 if child._parent is parent:  # otherwise it has moved to another tree
                     set_parent(child, None)
@@ -162,6 +176,25 @@ set_lifetime: Callable[[Node, Lifetime | None], None] = vars(Node)["_lifetime"].
 """The slot descriptor's setter, which bypasses Record's `__setattr__`. It is much slower than a read."""
 set_parent: Callable[[Node, Node | None], None] = vars(Node)["_parent"].__set__
 set_slot: Callable[[Node, Any], None] = vars(Node)["_slot"].__set__
+
+
+def family_of(containers: list[Node], items: list[Collection[Any]]) -> Family:
+    """Return the family of containers with these items."""
+    return chain.from_iterable(map(repeat, containers, map(len, items))), flattened(items)
+
+
+def _unlink_alike(nodes: list[Node]) -> None:
+    """Like `Node._moot_unlink`, for nodes of one type."""
+    pending = [nodes]
+    for alike in pending:
+        for parents, children in alike[0]._moot_families(alike):
+            owned = []
+            for child, parent in zip(paced(children), parents, strict=True):
+                if child is not None and child._parent is parent:
+                    set_parent(child, None)
+                    owned.append(child)
+            if owned:
+                pending.append(owned)
 
 
 def unlink_in_steps(parents: list[Node]) -> Iterator[None]:

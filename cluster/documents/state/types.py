@@ -10,14 +10,19 @@ on every supported Python. Nothing depends on the interpreter's decimal context,
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import chain, repeat
 from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.meter import METER, paced
+from cluster.documents.meter import ITEMS_PER_POINT, METER, paced
+from cluster.documents.paced_values import portions
 from cluster.documents.pause_marks import unpausable
-from cluster.documents.state.node import Node, check_depth
+from cluster.documents.state.node import Node, check_depth, snapshot
+from cluster.documents.state.values.columns import COLUMN_MIN, convert_present, present
 from cluster.documents.stored_formats.rules import DETAILED_ERRORS, FIRST_FORMAT
 
 Schema = dict[str, Any]
@@ -88,6 +93,7 @@ class StateType:
     """The validator and codec for one type that a document can declare.
 
     A value has three forms: the Python form that handlers use, the plain form that is stored, and the JSON form for clients.
+    The methods with plural names take a column of values (values/columns.py), and agree with one call for each value.
 
     name: the type as the author would write it.
     leaf: whether the values are immutable.
@@ -149,25 +155,80 @@ class StateType:
         """Return the MessagePack-safe form of a validated value."""
         return value
 
+    def to_plains(self, values: Collection[Any]) -> list[Any]:
+        """Return the plain forms of validated values."""
+        return list(paced(values) if self.plain_is_value else map(self.to_plain, paced(values)))
+
+    def snapshots(self, values: Collection[Any]) -> list[Any]:
+        """Return the snapshots of validated values (see `node.snapshot`)."""
+        return list(paced(values) if self.leaf else map(snapshot, paced(values)))
+
+    def keeps(self, values: list[Any]) -> bool:
+        """Return whether `from_plain` and `from_json` return all these values unchanged. It is false when in doubt."""
+        return False
+
     def from_plain(self, plain: Any) -> Any:
         """Decode a plain form. Raises TypeError or ValueError if it is invalid."""
         return self.admit(plain)
 
     def from_plains(self, plains: list[Any]) -> list[Any]:
         """Decode a list of plain forms. For some types, this is faster than decoding them individually."""
-        return list(map(self.from_plain, paced(plains)))
+        return list(paced(plains) if self.keeps(plains) else map(self.from_plain, paced(plains)))
 
     def plain_to_json(self, plain: Any) -> Any:
         """Convert a plain form to the JSON form."""
         return plain
 
+    def plains_to_json(self, plains: Collection[Any]) -> list[Any]:
+        """Convert plain forms to JSON forms."""
+        return list(paced(plains) if self.plain_is_json else map(self.plain_to_json, paced(plains)))
+
     def to_json(self, value: Any) -> Any:
         """Return the JSON form of a validated value."""
         return self.plain_to_json(value if self.plain_is_value else self.to_plain(value))
 
+    def to_jsons(self, values: Collection[Any]) -> list[Any]:
+        """Return the JSON forms of validated values. It works in portions, so that it frees few plain forms at a time."""
+        if self.plain_is_value:
+            return self.plains_to_json(values)
+        if len(values) <= ITEMS_PER_POINT:
+            return self.plains_to_json(self.to_plains(values))
+        shown = []
+        for portion in portions(list(paced(values))):
+            shown += self.to_jsons(portion)
+        return shown
+
     def from_json(self, value: Any, depth: int = 0) -> Any:
         """Convert decoded JSON to a value. Raises TypeError or ValueError if it does not match the type."""
         return self.admit(value)
+
+    def from_jsons(self, values: list[Any], depth: int) -> Iterator[Any]:
+        """Convert decoded JSON values. An error or a charge occurs only once the iterator reaches its value."""
+        if len(values) < COLUMN_MIN:
+            return map(self.from_json, paced(values), repeat(depth))
+        return chain.from_iterable(map(partial(self._from_portion, depth), portions(values)))
+
+    def _from_portion(self, depth: int, values: Any) -> Iterable[Any]:
+        with suppress(Exception):  # only `from_json` finds the first error, and words it
+            if self.are_regular(values):
+                return self.from_regular(values, depth)
+        return map(self.from_json, values, repeat(depth))
+
+    def are_regular(self, values: list[Any]) -> bool:
+        """Return whether `from_json` charges no steps for these values, so that the order of its work does not matter.
+
+        It is false when in doubt, and may raise anything for invalid values.
+        """
+        return not values
+
+    def from_regular(self, values: list[Any], depth: int) -> list[Any]:
+        """Convert decoded JSON values for which `are_regular` is true. If one is invalid, it raises an arbitrary exception."""
+        return values if self.keeps(values) else list(map(self.from_json, paced(values), repeat(depth)))
+
+    def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:
+        """Return `to_jsons` of `from_regular`. Mutable types do so without building their values."""
+        assert self.leaf or not values, "a regular mutable type overrides this"
+        return self.to_jsons(self.from_regular(values, depth))
 
     def same(self, one: Any, other: Any) -> bool:
         """Return whether two validated values have the same JSON. 0.0 differs from -0.0, and the decimal 1.0 from 1.00."""
@@ -185,6 +246,8 @@ class StateType:
         """Return the total size of the values."""
         if self.fixed_size and values:
             return len(values) * self.size(next(iter(values)))
+        if self.size_beyond_length:
+            return len(values) * self.size_beyond_length + sum(map(len, paced(values)))
         return sum(map(self.size, paced(values)))
 
 
@@ -239,6 +302,12 @@ class KeyType(StateType):
     def from_wire_key(self, name: str) -> Any:
         """Convert a JSON member name to a key. Raises TypeError or ValueError."""
         return self.from_json(name)
+
+    def from_wire_keys(self, names: list[str]) -> Iterable[Any]:
+        """Convert JSON member names to keys. An error occurs only once the iteration reaches its name."""
+        if len(names) >= COLUMN_MIN and self.keeps(names):
+            return paced(names)
+        return map(self.from_wire_key, paced(names))
 
     def name_schema(self, definitions: dict[str, Schema]) -> Schema:
         """Return the JSON Schema of the wire keys, which is empty if every string is valid."""
@@ -309,6 +378,28 @@ class OptionalType(StateType):
 
     def size(self, value: Any) -> int:
         return 1 if value is None else self.inner.size(value)
+
+    def to_plains(self, values: Collection[Any]) -> list[Any]:
+        return convert_present(self.inner.to_plains, values)
+
+    def snapshots(self, values: Collection[Any]) -> list[Any]:
+        return convert_present(self.inner.snapshots, values)
+
+    def plains_to_json(self, plains: Collection[Any]) -> list[Any]:
+        return convert_present(self.inner.plains_to_json, plains)
+
+    def are_regular(self, values: list[Any]) -> bool:
+        return self.inner.are_regular(present(values))
+
+    def from_regular(self, values: list[Any], depth: int) -> list[Any]:
+        return convert_present(partial(self.inner.from_regular, depth=depth), values)
+
+    def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:
+        return convert_present(partial(self.inner.canonical_regular, depth=depth), values)
+
+    def sizes(self, values: Collection[Any]) -> int:
+        inner = present(values)
+        return (len(values) - len(inner)) * self.size(None) + self.inner.sizes(inner)
 
 
 def of_another_document(value: Node) -> bool:

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
+from functools import partial
+from itertools import repeat
 from operator import setitem
 from typing import Any, Final, TypeVar
 
@@ -18,12 +20,14 @@ from cluster.documents.meter import METER, charge_copied, charge_since, charge_v
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
-from cluster.documents.state.locations import admit_under, log, place, release
+from cluster.documents.state.locations import admit_under, log, place, place_all, release
 from cluster.documents.state.node import (
+    Family,
     Node,
     check_depth,
     clone,
     copied_from,
+    family_of,
     hand_out,
     set_parent,
     set_slot,
@@ -32,6 +36,7 @@ from cluster.documents.state.node import (
     stored_plain,
 )
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
+from cluster.documents.state.values.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.stored_formats.rules import (
     FULL_METERING,
@@ -51,6 +56,7 @@ PUT_STEPS: Final = 8
 """The steps charged per entry of `update`. With the allowance, a command can set about as many as in the author's own loop."""
 _FORMER_PUT_STEPS: Final = 2
 """The same number in runtime versions 4 and 5."""
+_DUPLICATE_KEY: Final = "the dictionary has a duplicate key"
 
 
 class _Twin:
@@ -164,15 +170,27 @@ class Keyed(Node):
 
     def _moot_snapshot(self) -> Any:
         """Return the entries, and their sequence numbers if they have any."""
-        if self._moot_has_parts():
-            items = {key: snapshot(value) for key, value in paced(self._items.items())}
+        if (kind := self._moot_part_type()) is not None:
+            items = dict(zip(paced(self._items), kind.snapshots(self._items.values()), strict=True))
         else:
             items = self._items.copy()
         return items, self._order and self._order.copy()
 
-    def _moot_has_parts(self) -> bool:
-        """Return whether the values may be nodes."""
-        return True
+    def _moot_part_type(self) -> StateType | None:
+        """Return the type of the values if they may be nodes."""
+        return None
+
+    def _moot_is_new(self) -> bool:
+        return self._parent is None and (self._moot_part_type() is None or are_none(self._items.values()))
+
+    @property
+    def _moot_is_wide(self) -> bool:
+        return len(self._items) >= COLUMN_MIN and self._moot_part_type() is not None
+
+    def _moot_families(self, alike: list[Any]) -> Iterable[Family]:
+        if self._moot_part_type() is None:
+            return ()
+        return [family_of(alike, [each._items.values() for each in paced(alike)])]
 
     def _undo_delete(self, key: Any, value: Any, sequence: int, journal: Journal, was_only_here: bool) -> None:
         assert self._order is not None
@@ -217,8 +235,7 @@ class Dict(Keyed, MutableMapping[K, V]):
         self._start(items)
         self._type = dict_type
         if not dict_type.value.leaf:
-            for key, value in paced(items.items()):
-                place(value, self, key)
+            place_all(items.values(), repeat(self), items)
 
     def __getitem__(self, key: K) -> V:
         self._check_live()
@@ -390,8 +407,8 @@ class Dict(Keyed, MutableMapping[K, V]):
             return None
         return self._type.key.step_of(slot)
 
-    def _moot_has_parts(self) -> bool:
-        return not self._type.value.leaf
+    def _moot_part_type(self) -> StateType | None:
+        return None if self._type.value.leaf else self._type.value
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:
         return () if self._type.value.leaf else [(key, value) for key, value in self._items.items() if value is not None]
@@ -468,7 +485,7 @@ class DictType(StateType):
     def _build(self, value: Any, items: dict[Any, Any]) -> Dict[Any, Any]:
         """Build a Dict from `items`, which were validated from the author's `value`."""
         if len(items) != len(value):
-            raise ValueError("the dictionary has a duplicate key")
+            raise ValueError(_DUPLICATE_KEY)
         charge_copied(2 * len(items))
         made: Dict[Any, Any] = Dict(self, items)
         if isinstance(value, Dict):
@@ -482,9 +499,8 @@ class DictType(StateType):
         return Dict(self, {})
 
     def to_plain(self, value: Any) -> dict[Any, Any]:
-        key_plain = self.key.to_plain
-        value_plain = self.value.to_plain
-        return {key_plain(key): value_plain(item) for key, item in paced(value._items.items())}
+        items = value._items
+        return dict(zip(paced(self.key.to_plains(items)), self.value.to_plains(items.values()), strict=True))
 
     def from_plain(self, plain: Any) -> Dict[Any, Any]:
         if type(plain) is not dict:
@@ -493,28 +509,39 @@ class DictType(StateType):
         return Dict(self, dict(zip(paced(keys), self.value.from_plains(list(plain.values())), strict=True)))
 
     def plain_to_json(self, plain: Any) -> dict[str, Any]:
-        wire_key = self.key.wire_key
-        value_json = self.value.plain_to_json
-        return {wire_key(key): value_json(item) for key, item in paced(plain.items())}
+        return dict(zip(map(self.key.wire_key, paced(plain)), self.value.plains_to_json(plain.values()), strict=True))
 
     def to_json(self, value: Any) -> dict[str, Any]:
-        key_type = self.key
-        item_type = self.value
-        return {
-            key_type.wire_key(key_type.to_plain(key)): item_type.plain_to_json(item_type.to_plain(item))
-            for key, item in paced(value._items.items())
-        }
+        items = value._items
+        return dict(zip(map(self.key.step_of, paced(items)), self.value.to_jsons(items.values()), strict=True))
 
     def from_json(self, value: Any, depth: int = 0) -> Dict[Any, Any]:
         check_depth(depth)
         if type(value) is not dict:
             raise expected(f"an object ({self.name})", value)
-        from_key = self.key.from_wire_key
-        from_value = self.value.from_json
-        items = {from_key(key): from_value(item, depth + 1) for key, item in paced(value.items())}
+        keys = self.key.from_wire_keys(list(value))
+        items = dict(zip(keys, self.value.from_jsons(list(value.values()), depth + 1), strict=True))
         if len(items) != len(value):  # for example, "1.0" and "1.00"
-            raise ValueError("the dictionary has a duplicate key")
+            raise ValueError(_DUPLICATE_KEY)
         return Dict(self, items)
+
+    def are_regular(self, values: list[Any]) -> bool:
+        if not are_all(dict, values) or not self.key.are_regular(flattened(values)):
+            return False
+        return self.value.are_regular(flattened(list(map(dict.values, paced(values)))))
+
+    def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:
+        if values:
+            check_depth(depth)
+        names = convert_groups(self._canonical_names, values)
+        items = convert_groups(partial(self.value.canonical_regular, depth=depth + 1), list(map(dict.values, paced(values))))
+        shown = list(map(dict, map(zip, map(paced, names), items)))
+        if sum(map(len, paced(shown))) != sum(map(len, paced(values))):
+            raise ValueError(_DUPLICATE_KEY)
+        return shown
+
+    def _canonical_names(self, names: list[str]) -> list[str]:
+        return list(map(self.key.step_of, self.key.from_wire_keys(names)))
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         schema: Schema = {"type": "object", "additionalProperties": self.value.json_schema(definitions)}

@@ -10,7 +10,9 @@ unchanged.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, MutableSequence
-from operator import setitem
+from functools import partial
+from itertools import count, repeat
+from operator import attrgetter, setitem
 from typing import Any, SupportsIndex, TypeVar, overload
 
 from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, paced, with_allowance
@@ -19,12 +21,14 @@ from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
-from cluster.documents.state.locations import admit_under, log, log_all, place, release
+from cluster.documents.state.locations import admit_under, log, log_all, place, place_all, release
 from cluster.documents.state.node import (
+    Family,
     Node,
     check_depth,
     clone,
     copied_from,
+    family_of,
     hand_out,
     set_slot,
     snapshot,
@@ -32,6 +36,7 @@ from cluster.documents.state.node import (
     stored_plain,
 )
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
+from cluster.documents.state.values.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.state.values.local_keys import in_utc
 from cluster.documents.stored_formats.rules import (
     FULL_METERING,
@@ -45,6 +50,8 @@ MOVE_SHIFT = 6
 """The base-2 logarithm of the number of elements that can be shifted for one step."""
 
 T = TypeVar("T")
+
+_items_in = attrgetter("_items")
 
 
 @known_as("list")
@@ -62,8 +69,7 @@ class List(Node, MutableSequence[T]):
         self._type = list_type
         self._items = items
         if not list_type.item.leaf:
-            for index, item in enumerate(paced(items)):
-                place(item, self, index)
+            place_all(items, repeat(self), count())
 
     # Reading
 
@@ -336,8 +342,8 @@ class List(Node, MutableSequence[T]):
             writes: list[Any] = []
             at = start
             stop = start + len(old)
-            plains = new if item_type.plain_is_value else map(item_type.to_plain, paced(new))
-            for plain in plains:
+            plains = item_type.to_plains(new)
+            for plain in paced(plains):
                 if at < stop:
                     writes.append((REPLACE, (at,), item_type, plain, snapshot(items[at])))
                 else:
@@ -394,7 +400,7 @@ class List(Node, MutableSequence[T]):
             place(value, self, index, journal)
 
         if journal is not None:
-            plain = [item_type.to_plain(value) for value in new]
+            plain = item_type.to_plains(new)
             log(
                 journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain, self._moot_snapshot()
             )
@@ -428,10 +434,20 @@ class List(Node, MutableSequence[T]):
             return ()
         return [(index, item) for index, item in enumerate(paced(self._items)) if item is not None]
 
+    def _moot_is_new(self) -> bool:
+        return self._parent is None and (self._type.item.leaf or are_none(self._items))
+
+    @property
+    def _moot_is_wide(self) -> bool:
+        return len(self._items) >= COLUMN_MIN and not self._type.item.leaf
+
+    def _moot_families(self, alike: list[Any]) -> Iterable[Family]:
+        return () if self._type.item.leaf else [family_of(alike, list(map(_items_in, paced(alike))))]
+
     def _moot_snapshot(self) -> list[Any]:
         if self._type.item.leaf:
             return self._items.copy()
-        return list(map(snapshot, paced(self._items)))
+        return self._type.item.snapshots(self._items)
 
     def _clone(self, depth: int = 0) -> List[T]:
         check_depth(depth)
@@ -506,7 +522,13 @@ class ListType(StateType):
         return List(self, [])
 
     def to_plain(self, value: Any) -> list[Any]:
-        return list(map(self.item.to_plain, paced(value._items)))
+        return self.item.to_plains(value._items)
+
+    def to_plains(self, values: Collection[Any]) -> list[Any]:
+        return convert_groups(self.item.to_plains, list(map(_items_in, paced(values))))
+
+    def snapshots(self, values: Collection[Any]) -> list[Any]:
+        return convert_groups(self.item.snapshots, list(map(_items_in, paced(values))))
 
     def from_plain(self, plain: Any) -> List[Any]:
         if type(plain) is not list:
@@ -514,19 +536,39 @@ class ListType(StateType):
         return List(self, self.item.from_plains(plain))
 
     def plain_to_json(self, plain: Any) -> list[Any]:
-        return list(map(self.item.plain_to_json, paced(plain)))
+        return self.item.plains_to_json(plain)
+
+    def plains_to_json(self, plains: Collection[Any]) -> list[Any]:
+        return convert_groups(self.item.plains_to_json, plains)
 
     def to_json(self, value: Any) -> list[Any]:
-        return list(map(self.item.plain_to_json, map(self.item.to_plain, paced(value._items))))
+        return self.item.to_jsons(value._items)
 
     def from_json(self, value: Any, depth: int = 0) -> List[Any]:
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        return List(self, [self.item.from_json(item, depth + 1) for item in paced(value)])
+        return List(self, list(self.item.from_jsons(value, depth + 1)))
+
+    def are_regular(self, values: list[Any]) -> bool:
+        return are_all(list, values) and self.item.are_regular(flattened(values))
+
+    def from_regular(self, values: list[Any], depth: int) -> list[Any]:
+        if values:
+            check_depth(depth)
+        groups = convert_groups(partial(self.item.from_regular, depth=depth + 1), values)
+        return list(map(List, repeat(self), paced(groups)))
+
+    def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:
+        if values:
+            check_depth(depth)
+        return convert_groups(partial(self.item.canonical_regular, depth=depth + 1), values)
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "array", "items": self.item.json_schema(definitions)}
 
     def size(self, value: Any) -> int:
         return 5 + self.item.sizes(value._items)
+
+    def sizes(self, values: Collection[Any]) -> int:
+        return 5 * len(values) + self.item.sizes(flattened(list(map(_items_in, paced(values)))))

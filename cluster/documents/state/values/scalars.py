@@ -9,15 +9,17 @@ import enum
 import math
 import re
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from datetime import UTC, date, datetime, timedelta
 from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
 
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
+from cluster.documents.paced_values import portions
 from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
+from cluster.documents.state.values.columns import are_all, exhaust
 from cluster.documents.stored_formats.rules import (
     ENUM_VALUES,
     EXACT_ASSIGNMENT,
@@ -46,6 +48,7 @@ _decimals = decimal.Context(
     traps=[],
 )
 """A decimal context that represents exactly the decimals that can be stored."""
+_encode = msgspec.msgpack.Encoder().encode
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 _MICROSECOND = timedelta(microseconds=1)
@@ -78,6 +81,9 @@ class ScalarType(StateType):
     read_as: tuple[type, ...] = ()
     upgrades_to: tuple[type, ...] = ()
     altered: Callable[[Any], Any] | None = None
+
+    def are_regular(self, values: list[Any]) -> bool:
+        return True
 
     def normalized(self, text: str) -> str:
         """Convert a client's JSON string to the encoding that `from_json` accepts (see json_coercion.py). Raises ValueError."""
@@ -114,10 +120,11 @@ class IntType(ScalarType, KeyType):
             return value  # type: ignore[no-any-return]
         raise ValueError("an integer must fit in 64 bits")
 
-    def from_plains(self, plains: list[Any]) -> list[int]:
-        if set(map(type, paced(plains))) <= {int} and plains and min(plains) >= INT_MIN and max(plains) <= INT_MAX:
-            return plains
-        return super().from_plains(plains)
+    def keeps(self, values: list[Any]) -> bool:
+        return are_all(int, values) and _are_within(values, INT_MIN, INT_MAX)
+
+    def plains_to_json(self, plains: Collection[Any]) -> list[Any]:
+        return list(paced(plains)) if _are_within(plains, -JSON_INT_MAX, JSON_INT_MAX) else super().plains_to_json(plains)
 
     def plain_to_json(self, plain: Any) -> int | str:
         return plain if -JSON_INT_MAX <= plain <= JSON_INT_MAX else str(plain)
@@ -143,6 +150,10 @@ class IntType(ScalarType, KeyType):
         return value + 1 if value < JSON_INT_MAX else value - 1
 
 
+def _are_within(numbers: Collection[int], lowest: int, highest: int) -> bool:
+    return not numbers or (lowest <= min(paced(numbers)) and max(paced(numbers)) <= highest)
+
+
 class FloatType(ScalarType):
     """The state type of finite 64-bit floats. It accepts integers up to a magnitude of 2**53, which convert exactly."""
 
@@ -166,6 +177,9 @@ class FloatType(ScalarType):
             raise ValueError("floats must be finite")
         return value  # type: ignore[no-any-return]
 
+    def keeps(self, values: list[Any]) -> bool:
+        return are_all(float, values) and all(map(math.isfinite, paced(values)))
+
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "number"}
 
@@ -185,6 +199,9 @@ class BoolType(ScalarType):
         if value is True or value is False:
             return value
         raise expected("bool", value)
+
+    def keeps(self, values: list[Any]) -> bool:
+        return are_all(bool, values)
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "boolean"}
@@ -222,6 +239,15 @@ class StrType(ScalarType, KeyType):
         return value  # type: ignore[no-any-return]
 
     from_plain = from_json  # type: ignore[assignment]
+
+    def keeps(self, values: list[Any]) -> bool:
+        if not are_all(str, values):
+            return False
+        try:
+            exhaust(map(_encode, portions(values)))  # each string keeps its UTF-8 form for the write that follows
+        except UnicodeEncodeError:
+            return False
+        return True
 
     def wire_key(self, plain: Any) -> str:
         return plain  # type: ignore[no-any-return]
@@ -754,6 +780,9 @@ class EnumType(KeyType):
     def from_json(self, value: Any, depth: int = 0) -> enum.Enum:
         return self.from_plain(value)
 
+    def are_regular(self, values: list[Any]) -> bool:
+        return True
+
     def from_wire_key(self, name: str) -> enum.Enum:
         return self.from_plain(name if self._text else IntType("int").from_json(name))
 
@@ -801,6 +830,9 @@ class LiteralType(KeyType):
             if type(value) is type(self.plain_to_json(option)) and value == self.plain_to_json(option):
                 return option  # type: ignore[no-any-return]
         return self.admit(value)
+
+    def are_regular(self, values: list[Any]) -> bool:
+        return True
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"enum": [self.plain_to_json(option) for option in self.options.values()]}

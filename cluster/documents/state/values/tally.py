@@ -168,6 +168,9 @@ class AddedType(IntType):
     read_as = ()
     decoded_as = None
 
+    def keeps(self, values: list[Any]) -> bool:
+        return False
+
     def admit(self, value: Any, depth: int = 0) -> int:
         if not 1 <= super().admit(value) <= ADDED_MAX:
             raise ValueError(f"an increment must be between 1 and {ADDED_MAX}")

@@ -12,11 +12,12 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.meter import METER, paced, uncounted
+from cluster.documents.meter import METER, uncounted
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.schema_definitions import Definitions
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
+from cluster.documents.state.values.columns import are_all, flattened
 from cluster.documents.state.values.scalars import DecimalType
 from cluster.documents.stored_formats.rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 
@@ -116,7 +117,10 @@ class TupleType(_ArrayType):
         check_depth(depth)
         if type(value) is not list:
             raise expected(f"an array ({self.name})", value)
-        return tuple([self.item.from_json(item, depth + 1) for item in paced(value)])
+        return tuple(self.item.from_jsons(value, depth + 1))
+
+    def are_regular(self, values: list[Any]) -> bool:
+        return are_all(list, values) and self.item.are_regular(flattened(values))
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
         return {"type": "array", "items": self.item.json_schema(definitions)}

@@ -1,0 +1,98 @@
+"""Tests that handling values in columns agrees with handling them one by one."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW, SEMANTICS
+from cluster.documents.state import Journal, Record, StateRoot, field_spec, state_type
+from cluster.documents.state.node import DEPTH_MAX
+from tests.documents.state.generated_writes import transcript
+from tests.documents.state.residency import after_first, code_of, run
+
+
+class Item(Record):
+    name: str
+    tags: list[int]
+
+
+class Chain(Record):
+    rest: list[Chain]
+
+
+def both_ways(monkeypatch: pytest.MonkeyPatch, observe: Callable[[], Any]) -> Any:
+    """Return an observation, which must be the same if columns are used always and never."""
+    observed = []
+    for threshold in (1, sys.maxsize):
+        for name, module in list(sys.modules.items()):
+            if name.startswith("cluster.documents."):
+                for constant in vars(module).keys() & {"COLUMN_MIN", "COLUMNAR_BYTES"}:
+                    monkeypatch.setattr(module, constant, threshold)
+        observed.append(observe())
+    assert observed[0] == observed[1]
+    return observed[0]
+
+
+@pytest.mark.parametrize("seed", range(2 * SEMANTICS))
+def test_columns_change_no_outcome_step_count_or_byte(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    both_ways(monkeypatch, lambda: transcript(seed, format=1 + seed % SEMANTICS, width=4))
+
+
+@pytest.mark.parametrize("levels", [DEPTH_MAX // 2 - 1, DEPTH_MAX // 2])
+def test_columns_have_the_same_depth_limit(monkeypatch: pytest.MonkeyPatch, levels: int) -> None:
+    kind = state_type(list[Chain], owner=Chain)
+    sent: list[Any] = []
+    built: list[Chain] = []
+    for _ in range(levels):
+        sent = [{"rest": sent}]
+        built = [Chain(built)]
+
+    def store(value: Callable[[], Any]) -> str:
+        journal = Journal()
+        root = StateRoot({"chains": field_spec("chains", list[Chain], owner=Chain)}, journal)
+        journal.begin()
+        try:
+            root.set("chains", value())
+        except ValueError as error:
+            return str(error)
+        return ""
+
+    errors = both_ways(monkeypatch, lambda: [store(lambda: kind.from_json(sent)), store(lambda: built)])
+    assert ["nested more than" in error for error in errors] == [levels == DEPTH_MAX // 2] * 2
+
+
+def test_a_column_has_pause_points_throughout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One record holds most of the values, so pacing the records alone is not enough."""
+    kind = state_type(list[Item], owner=Item)
+    sent = [{"name": "a", "tags": ["1"] * (1 + 40 * ITEMS_PER_POINT * (at == 0))} for at in range(30)]
+    stretches = [0]
+
+    def count(*_: object) -> int:
+        stretches[-1] += 1
+        return 1
+
+    def on_point() -> None:
+        stretches.append(0)
+        METER.pause_below = PAUSE_NOW
+
+    monkeypatch.setattr(type(state_type(int, owner=Item)), "from_json", count)
+    monkeypatch.setattr(METER, "on_point", on_point)
+    monkeypatch.setattr(METER, "pause_below", PAUSE_NOW)
+    kind.from_json(sent)
+    assert sum(stretches) == 40 * ITEMS_PER_POINT + 30
+    assert max(stretches) < 2 * ITEMS_PER_POINT
+
+
+def test_a_blob_in_a_class_variable_still_causes_the_scan_that_costs_steps() -> None:
+    """The search for removed blobs skips values by their type, and old histories must replay to the same steps."""
+    steps = []
+    for shared in ("None", "Blob(b'a', 'image/png')"):
+        classes = f"from typing import ClassVar\n@dataclasses.dataclass(frozen=True)\nclass Tag:\n    icon: ClassVar = {shared}"
+        fields = "tags: list[Tag] = field.public()\n    files: list[Blob | None] = field.public()"
+        code = code_of(fields, "self.tags = [Tag()]; self.files = [None] * 100", "self.tags = []; return ''", classes, 8)
+        steps.append(run(after_first(code), "second").steps)
+    assert steps[1] - steps[0] == 101
