@@ -83,6 +83,7 @@ class ScalarType(StateType):
     altered: Callable[[Any], Any] | None = None
 
     def are_regular(self, values: list[Any]) -> bool:
+        """See StateType. A scalar's `from_json` must never charge steps."""
         return True
 
     def normalized(self, text: str) -> str:
@@ -107,7 +108,7 @@ class IntType(ScalarType, KeyType):
     uses = Use.SUM | Use.RANK | Use.INDEX | Use.GROUP
     read_as: tuple[type, ...] = (decimal.Decimal,)
     upgrades_to = (decimal.Decimal,)
-    decoded_as = Annotated[int, msgspec.Meta(ge=INT_MIN, le=INT_MAX)]
+    decoded_as: Any = Annotated[int, msgspec.Meta(ge=INT_MIN, le=INT_MAX)]
     plain_is_value = True
     fixed_size = True
 
