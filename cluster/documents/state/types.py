@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.documents.meter import ITEMS_PER_POINT, METER, paced
+from cluster.documents.meter import METER, paced
 from cluster.documents.paced_values import portions
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import Node, check_depth, snapshot
@@ -191,11 +191,11 @@ class StateType:
         """Return the JSON forms of validated values. It works in portions, so that it frees few plain forms at a time."""
         if self.plain_is_value:
             return self.plains_to_json(values)
-        if len(values) <= ITEMS_PER_POINT:
-            return self.plains_to_json(self.to_plains(values))
+        if len(values) < COLUMN_MIN:
+            return list(map(self.plain_to_json, map(self.to_plain, paced(values))))
         shown = []
         for portion in portions(list(paced(values))):
-            shown += self.to_jsons(portion)
+            shown += self.plains_to_json(self.to_plains(portion))
         return shown
 
     def from_json(self, value: Any, depth: int = 0) -> Any:
