@@ -39,7 +39,8 @@ WRITES = [
     "self.boxes = [Box(copy.deepcopy(value)) for _ in range(2)]",
     "self.boxes.extend([Box(value), None]); self.boxes.reverse()",
     "box = Box(value); self.boxes = [box] * 30; del self.boxes[1:]",
-    "self.boxes = [*self.boxes, Box(value)]",
+    "self.boxes = [Box(value)]; self.boxes = [*self.boxes, None]; self.boxes[0].name += 1",
+    "self.first = value; self.second = self.first.copy(); self.first.clear()",
     "self.rows = [Box(copy.deepcopy(value), name) for name in range(2)]",
     "self.rows.clear(); self.first.clear(); self.boxes.clear()",
 ]
@@ -124,6 +125,8 @@ class Generator:
             return self.random.choice([None, self.value(shape.parts[0], width)])
         if shape.form == "record":
             members = [(f"f{at}", self.value(part, width)) for at, part in enumerate(shape.parts)]
+            if self.random.random() < self.faults:
+                members.append(("other", 1))
             self.random.shuffle(members)
             return dict(members[self.random.random() < self.faults :])
 

@@ -11,6 +11,8 @@ import pytest
 from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW, SEMANTICS
 from cluster.documents.state import Journal, Record, StateRoot, field_spec, state_type
 from cluster.documents.state.node import DEPTH_MAX
+from cluster.errors import InvalidPayload
+from tests.documents.conftest import handler_source, loaded
 from tests.documents.state.generated_writes import transcript
 from tests.documents.state.residency import after_first, code_of, run
 
@@ -40,6 +42,20 @@ def both_ways(monkeypatch: pytest.MonkeyPatch, observe: Callable[[], Any]) -> An
 @pytest.mark.parametrize("seed", range(2 * SEMANTICS))
 def test_columns_change_no_outcome_step_count_or_byte(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     both_ways(monkeypatch, lambda: transcript(seed, format=1 + seed % SEMANTICS, width=4))
+
+
+@pytest.mark.parametrize("keys", ['"1":1,"1.0":2', '"1":1,"?":2', '"1":"?","?":2'])
+def test_columns_reject_the_same_keys(monkeypatch: pytest.MonkeyPatch, keys: str) -> None:
+    program = loaded(
+        handler_source("pass", "from decimal import Decimal").replace("ctx: Command", "ctx: Command, by: dict[Decimal, int]")
+    )
+
+    def error() -> str:
+        with pytest.raises(InvalidPayload) as raised:
+            program.check_sent("go", b'{"by":{%s}}' % keys.encode())
+        return str(raised.value)
+
+    both_ways(monkeypatch, error)
 
 
 @pytest.mark.parametrize("levels", [DEPTH_MAX // 2 - 1, DEPTH_MAX // 2])
