@@ -11,6 +11,7 @@ import pytest
 from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW, SEMANTICS
 from cluster.documents.state import Journal, Record, StateRoot, field_spec, state_type
 from cluster.documents.state.node import DEPTH_MAX
+from cluster.documents.state.values.columns import COLUMN_MIN
 from cluster.errors import InvalidPayload
 from tests.documents.conftest import handler_source, loaded
 from tests.documents.state.generated_writes import transcript
@@ -56,6 +57,12 @@ def test_columns_reject_the_same_keys(monkeypatch: pytest.MonkeyPatch, keys: str
         return str(raised.value)
 
     both_ways(monkeypatch, error)
+
+
+def test_a_column_of_records_has_no_unknown_member() -> None:
+    sent = [{"name": "a", "tags": []}] * COLUMN_MIN
+    with pytest.raises(ValueError, match="Item has no field 'other'"):
+        state_type(list[Item], owner=Item).from_json([*sent, {**sent[0], "other": 1}])
 
 
 @pytest.mark.parametrize("levels", [DEPTH_MAX // 2 - 1, DEPTH_MAX // 2])
