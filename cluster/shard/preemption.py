@@ -101,8 +101,7 @@ def advance_load(replica: ShardReplica, now_ms: float, turn: ReadyBuilder) -> No
 def _slices(replica: ShardReplica, document: Name) -> int:
     scheduler = replica.services.scheduler
     paused = len(scheduler.busy) + len(replica.cache.budget.loads)
-    is_alone = paused == 1 and scheduler.lane.active_until_ms(document) < scheduler.clock()
-    return SLICES_ALONE if is_alone else 1
+    return SLICES_ALONE if paused == 1 and scheduler.is_alone(document) else 1
 
 
 def _resume_use(replica: ShardReplica, busy: BusyState, turn: ReadyBuilder) -> None:

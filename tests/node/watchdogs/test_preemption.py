@@ -16,7 +16,15 @@ from cluster.documents.sandbox.author_builtins import step
 from cluster.documents.wasm.long_calls import LONG_CALLS, repeat_here
 from cluster.node.watchdogs.last_resort import Watchdog
 from cluster.node.watchdogs.poison import PageMarker
-from cluster.node.watchdogs.preemption import GRACE_S, SLICE_S_MAX, SLICE_S_MIN, STEPS_PER_CHECK, TICK_MS, Preemption
+from cluster.node.watchdogs.preemption import (
+    BURST_TICKS,
+    GRACE_S,
+    SLICE_S_MAX,
+    SLICE_S_MIN,
+    STEPS_PER_CHECK,
+    TICK_MS,
+    Preemption,
+)
 from cluster.node.watchdogs.runaway_guard import LOOK_MS, RunawayGuard
 from cluster.node.watchdogs.stuck_reads import StuckReads
 from tests.documents.pauses import paused
@@ -98,6 +106,20 @@ def test_a_burst_of_short_commands_of_one_document_pauses(process):
     with pytest.raises(Paused):
         FIBERS.run(lambda: [process.command(1) for _ in range(100)])
     assert process.cpu_s() == pytest.approx(TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
+
+
+@pytest.mark.parametrize(("units", "overlooked"), [(1, BURST_TICKS), (100, 1)])
+def test_a_lone_burst_pauses_later_while_its_commands_are_short(process, units, overlooked):
+    def burst():
+        FIBERS.lone_burst = FIBERS.slices
+        for _ in range(100):
+            process.command(units)
+
+    for _ in range(2):
+        process.cpu_us = 0
+        fiber = paused(burst)
+        assert process.cpu_s() == pytest.approx((1 + overlooked) * TICK_MS / 1000 + GRACE_S, abs=UNIT_US / 1e6 * 1.1)
+        FIBERS.cancel(fiber)
 
 
 @pytest.mark.parametrize("steps", [0, STEPS_PER_CHECK + 1])

@@ -552,3 +552,20 @@ def test_an_entry_is_not_charged_for_a_stall_if_there_is_a_cpu_clock(cpu_ms, cha
     scheduler = Scheduler(clock=iter([100.0, 130.0]).__next__, turn_cpu_ms=iter(cpu_ms).__next__)
     scheduler.begin_entry()
     assert scheduler.entry_ms() == charged_ms
+
+
+@pytest.mark.parametrize("neighbour", [None, "document", "reader", "paused work"])
+def test_a_node_serves_only_one_document_while_nothing_else_needs_it(neighbour, monkeypatch):
+    node = Node()
+    scheduler = node.scheduler
+    spent_ms = {A: 1.0}
+    if neighbour == "document":
+        spent_ms[B] = 1.0
+    elif neighbour == "reader":
+        scheduler.note_read("shop", ANN, node.now_ms)
+        scheduler.note_read("shop", "bob@acme", node.now_ms)
+    elif neighbour == "paused work":
+        monkeypatch.setattr(FIBERS, "paused", {object(): None})
+    scheduler.record_entry([make_command()], [], spent_ms, leads=False)
+    assert scheduler.serves_only(A) == (neighbour is None)
+    assert not scheduler.serves_only(B)
