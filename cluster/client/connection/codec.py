@@ -29,11 +29,6 @@ _ANSWER: Final = Kind.ANSWER.value
 _BUILT_IN: Final = "-"
 """The prefix of built-in channels, whose messages a gateway converts one by one."""
 _RUN_KIND: Final = attrgetter("kind", "pin", "space", "channel")
-_id: Final = attrgetter("id")
-_key: Final = attrgetter("key")
-_payload: Final = attrgetter("payload")
-_sequence: Final = attrgetter("sequence")
-_acked_through: Final = attrgetter("acked_through")
 
 
 def encode_frame(frame: Frame, runs: Runs = Runs.NONE) -> wire.SessionRequest:
@@ -139,12 +134,12 @@ def _add_run(request: wire.SessionRequest, alike: list[Operation], runs: Runs) -
     first = alike[0]
     if len(alike) < RUN_MIN or first.kind != _SEND or first.pin or first.channel.startswith(_BUILT_IN):
         return False
-    if not is_consecutive(list(map(_id, alike))):
+    if not is_consecutive([operation.id for operation in alike]):
         return False
 
-    keys = list(map(_key, alike))
-    sequences = list(map(_sequence, alike))
-    acknowledgments = list(map(_acked_through, alike))
+    keys = [operation.key for operation in alike]
+    sequences = [operation.sequence for operation in alike]
+    acknowledgments = [operation.acked_through for operation in alike]
     if is_constant(keys) and is_consecutive(sequences) and is_constant(acknowledgments):
         run = request.sends.add(first_sequence=first.sequence, acked_through=first.acked_through)
         run.document.key = first.key
@@ -155,7 +150,7 @@ def _add_run(request: wire.SessionRequest, alike: list[Operation], runs: Runs) -
     run.document.space = first.space
     run.channel = first.channel
     run.first_id = first.id
-    run.payloads.extend(map(_payload, alike))
+    run.payloads.extend([operation.payload for operation in alike])
     return True
 
 

@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import enum
-from operator import attrgetter
 from typing import Final
 
 from cluster.foundation.session.operations import Delta, Reply
 
 RUN_MIN: Final = 4
 """The shortest run that saves time and space."""
-
-outcome_of: Final = attrgetter("__class__", "failure")
-"""Returns an event's class and failure, by which a batch of events is divided into runs."""
-SUCCESS: Final = (Reply, None)
-"""The outcome of a successful reply."""
 
 
 class Runs(enum.IntEnum):
@@ -36,14 +30,23 @@ class Runs(enum.IntEnum):
         return cls.COLUMNS if takes_columns else cls.CONSECUTIVE
 
 
+def end_of_successes(events: list[Reply | Delta], start: int) -> int:
+    """Return the offset of the first event from `start` on that is not a successful reply, or the number of events."""
+    for offset in range(start, len(events)):
+        event = events[offset]
+        if type(event) is not Reply or event.failure is not None:
+            return offset
+    return len(events)
+
+
 def are_successes(events: list[Reply | Delta]) -> bool:
     """Whether the events are successful replies, and enough for a run."""
-    return len(events) >= RUN_MIN and all(map(SUCCESS.__eq__, map(outcome_of, events)))
+    return len(events) >= RUN_MIN and end_of_successes(events, 0) == len(events)
 
 
 def is_constant(column: list[int] | list[str]) -> bool:
     """Whether all values of a column are equal. It must not be empty."""
-    return len(set(column)) == 1
+    return column == column[:1] * len(column)
 
 
 def is_consecutive(column: list[int]) -> bool:

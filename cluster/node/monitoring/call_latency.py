@@ -9,8 +9,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import groupby, repeat
-from operator import attrgetter
 from typing import Final
 
 from cluster.foundation.session.operations import Delta, Operation, Reply
@@ -21,9 +19,6 @@ OCTAVES: Final = 22
 FIRST_MS: Final = 0.03125
 BOUNDS_MS: Final = [FIRST_MS * 2 ** (place / RANGES_PER_OCTAVE) for place in range(OCTAVES * RANGES_PER_OCTAVE + 1)]
 """The upper bound of each bucket, from 31 µs to two minutes. One more bucket holds all longer durations."""
-
-_id = attrgetter("id")
-_failure = attrgetter("failure")
 
 
 class LatencyHistogram:
@@ -90,18 +85,25 @@ class InFlightCalls:
 
     def record_calls(self, operations: Sequence[Operation], now_ms: float) -> None:
         """Record the arrival of a batch of calls."""
-        self._since_ms.update(zip(map(_id, operations), repeat(now_ms)))
+        since_ms = self._since_ms
+        for operation in operations:
+            since_ms[operation.id] = now_ms
 
     def record_replies(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
-        """Record the replies in a batch of events, which ends with at least one."""
-        replies = events[list(map(type, events)).index(Reply) :]
-        arrivals = list(map(self._since_ms.pop, map(_id, replies), repeat(None)))
-        if any(map(_failure, replies)):
-            for place, reply in enumerate(replies):
-                if reply.failure is not None and reply.failure.retryable and arrivals[place] is not None:
-                    self._times.refused += 1
-                    arrivals[place] = None
-
-        for since_ms, together in groupby(arrivals):
-            if since_ms is not None:
-                self._times.note(now_ms - since_ms, len(list(together)), now_ms)
+        """Record the replies in a batch of events. Consecutive calls that arrived together are recorded at once."""
+        arrivals = self._since_ms
+        together_ms = 0.0
+        count = 0
+        for event in events:
+            if type(event) is not Reply or (since_ms := arrivals.pop(event.id, None)) is None:
+                continue
+            if event.failure is not None and event.failure.retryable:
+                self._times.refused += 1
+                continue
+            if count and since_ms != together_ms:
+                self._times.note(now_ms - together_ms, count, now_ms)
+                count = 0
+            together_ms = since_ms
+            count += 1
+        if count:
+            self._times.note(now_ms - together_ms, count, now_ms)

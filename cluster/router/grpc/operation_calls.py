@@ -9,7 +9,6 @@ import sys
 from abc import ABC, abstractmethod
 from functools import partial
 from itertools import groupby
-from operator import attrgetter
 
 from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.operations import Failure, Operation, Reply
@@ -44,18 +43,22 @@ class Responder(ABC):
 Accepted = list[tuple[Responder, Call, Operation]]
 """Calls whose requests were valid and permitted."""
 
-_remaining_ms = attrgetter("remaining_ms")
-
 
 def start_calls(unary: UnaryCalls, accepted: Accepted) -> None:
     """Start the operations of some calls, and end each call when its result is known."""
-    answered = partial(_on_first_replies, unary)
-    for parent, group in groupby(accepted, lambda each: unary.traceparent_of(each[1].headers.items())):
-        alike = list(group)
-        _, calls, operations = zip(*alike, strict=True)
-        started = unary.start_all(list(operations), map(_remaining_ms, calls), alike, answered, parent)
-        for responder, call, operation in alike[started:]:
-            call.go_on(run_call(unary, responder, call, operation))
+    if not unary.is_traced:
+        _start_alike(unary, accepted, "")
+        return
+    for parent, alike in groupby(accepted, lambda each: unary.traceparent_of(each[1].headers.items())):
+        _start_alike(unary, list(alike), parent)
+
+
+def _start_alike(unary: UnaryCalls, accepted: Accepted, parent: str) -> None:
+    operations = [operation for _, _, operation in accepted]
+    remaining_ms = [call.remaining_ms for _, call, _ in accepted]
+    started = unary.start_all(operations, remaining_ms, accepted, partial(_on_first_replies, unary), parent)
+    for responder, call, operation in accepted[started:]:
+        call.go_on(run_call(unary, responder, call, operation))
 
 
 def _on_first_replies(unary: UnaryCalls, attempts: list[Attempt]) -> None:

@@ -10,14 +10,13 @@ updates while they are idle.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
-from itertools import chain
-from operator import attrgetter, itemgetter
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from cluster.foundation.empty import NO_ITEMS
+from cluster.foundation.session.operations import Operation
 from cluster.shard.model.document import ExecutedBatch, LiveDocument
-from cluster.shard.model.entries import CHEAP_STEPS_MAX, SUBSCRIBER, TIME_PRINCIPAL, UPGRADER
+from cluster.shard.model.entries import CHEAP_STEPS_MAX, SUBSCRIBER, TIME_PRINCIPAL, UPGRADER, LogCommand
 from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
 HALF_LIFE_MS: Final = 2_000.0
@@ -40,11 +39,6 @@ KNOWN_MIN: Final = 1_024
 OWN_STEPS_MIN: Final = 1_000
 """A document gets its own account once its background commands in one entry have taken this many steps."""
 _OF_LEADER: Final = frozenset((TIME_PRINCIPAL, SUBSCRIBER, UPGRADER))
-_batch = itemgetter(1)
-_commands = attrgetter("commands")
-_outcomes = attrgetter("outcomes")
-_sender = attrgetter("space", "principal")
-_steps = attrgetter("steps")
 
 Costs = Mapping[tuple[str, str], tuple[int, int]]
 """The number of executed commands and their total steps, by space and principal."""
@@ -53,6 +47,24 @@ Costs = Mapping[tuple[str, str], tuple[int, int]]
 def payer_of(key: str) -> str:
     """Return the name of a document's own account. It is not a valid principal."""
     return f"/{key}"
+
+
+def count_by_payer(commands: Sequence[Operation] | Sequence[LogCommand]) -> list[tuple[tuple[str, str], int]]:
+    """Return the space and principal of each run of commands that share them, with its length."""
+    runs = []
+    space = principal = ""
+    count = 0
+    for command in commands:
+        if command.principal != principal or command.space != space:
+            if count:
+                runs.append(((space, principal), count))
+            space = command.space
+            principal = command.principal
+            count = 0
+        count += 1
+    if count:
+        runs.append(((space, principal), count))
+    return runs
 
 
 def usage_ms(level_ms: float, now_ms: float) -> float:
@@ -188,11 +200,8 @@ class FairShareAccounting:
 
     def costs(self) -> Costs:
         """Return the commands and steps per payer in the entry that was just applied."""
-        batches = list(map(_batch, self.ran))
-        logged = list(chain.from_iterable(map(_commands, batches)))
-        senders = set(map(_sender, logged))
-        if len(senders) == 1 and logged[0].principal not in _OF_LEADER:  # one client's batch, however many documents it has
-            return {senders.pop(): (len(logged), sum(map(_steps, chain.from_iterable(map(_outcomes, batches)))))}
+        if (costs_of_one := self._costs_of_one_client()) is not None:
+            return costs_of_one
 
         costs: dict[tuple[str, str], tuple[int, int]] = {}
         for live, ran in self.ran:
@@ -202,6 +211,26 @@ class FairShareAccounting:
                 before = costs.get(payer)
                 costs[payer] = (commands, steps) if before is None else (before[0] + commands, before[1] + steps)
         return costs
+
+    def _costs_of_one_client(self) -> Costs | None:
+        """Return `costs` if one client sent all commands, to however many documents of one space."""
+        if not self.ran or not self.ran[0][1].commands:
+            return None
+        first = self.ran[0][1].commands[0]
+        space = first.space
+        principal = first.principal
+        if principal in _OF_LEADER:
+            return None
+
+        commands = steps = 0
+        for _, ran in self.ran:
+            for command in ran.commands:
+                if command.principal != principal or command.space != space:
+                    return None
+            for outcome in ran.outcomes:
+                steps += outcome.steps
+            commands += len(ran.commands)
+        return {(space, principal): (commands, steps)}
 
 
 def _update_average(before_ms: float, newest_ms: float) -> float:

@@ -11,8 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
-from operator import attrgetter
+from functools import lru_cache
 
 import msgspec
 from msgspec import Struct
@@ -28,7 +27,6 @@ from cluster.shard.map.recoveries import recovered_replica
 BOOTSTRAP_NODES_MAX = 7
 PLACES_SHARED_MAX = 1024
 """The size of the cache that interns replica placements. Thousands of shards have only a few distinct ones."""
-_shard_id = attrgetter("shard")
 
 
 class Placement(Struct, frozen=True, array_like=True, gc=False):
@@ -149,13 +147,6 @@ class ShardMap:
             return SYSTEM_SHARD
         position = bisect_right(self._starts, key_hash(space, key))  # index 0 is the system shard, which has no range
         return self.state.shards[position].shard
-
-    def shards_of(self, spaces: list[str], keys: list[str]) -> list[ShardId]:
-        """Return `shard_of` each of many documents."""
-        if SYSTEM_SPACE in spaces:
-            return list(map(self.shard_of, spaces, keys))
-        positions = map(partial(bisect_right, self._starts), map(key_hash, spaces, keys))
-        return list(map(_shard_id, map(self.state.shards.__getitem__, positions)))
 
     def starting_in(self, start: int, end: int) -> tuple[Shard, ...]:
         """Return the shards whose ranges start within [start, end)."""

@@ -33,7 +33,7 @@ from cluster.documents.http.webhooks import webhook_of
 from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.operations import Operation
 from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
-from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of, usage_ms
+from cluster.shard.accounting.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, count_by_payer, payer_of, usage_ms
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.scheduling.clearances import NEXT_ENTRY, SLOW_LANE, Job, Wait
 from cluster.shard.scheduling.fair_queue import FairQueue, Flow
@@ -266,9 +266,8 @@ class Admission:
         counts: defaultdict[tuple[str, str], int] = defaultdict(int)
         estimate = self._scheduler.shares.estimate_ms
         for _, operations in arrived:
-            for payer, group in groupby(operations, _payer):
+            for payer, count in count_by_payer(operations):
                 each_ms = estimate(*payer)
-                count = len(list(group))
                 counts[payer] += count
                 work_ms += CHEAP_SHARE * each_ms * count
                 if each_ms >= CHEAP_MS or work_ms > SLICE_MS:

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
+from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.shard.accounting import fair_shares
 from cluster.shard.accounting.fair_shares import (
@@ -17,6 +18,7 @@ from cluster.shard.accounting.fair_shares import (
     STEP_MS_MIN,
     UNKNOWN_MS,
     FairShareAccounting,
+    count_by_payer,
     payer_of,
 )
 from cluster.shard.model.entries import CHEAP_STEPS_MAX, TIME_PRINCIPAL
@@ -98,3 +100,10 @@ def test_idle_accounts_are_pruned_when_their_number_has_doubled(of, busy, kept_u
     find("last", 0)
     assert find("idle", 0) is not idle
     assert [find(str(number), 0).level_ms > -math.inf for number in range(4)] == [number < busy for number in range(4)]
+
+
+def test_commands_are_counted_in_runs_of_one_space_and_principal():
+    other = ("other", "bob@acme")
+    commands = [Operation(1, Kind.SEND, space, "a", principal) for space, principal in (ANN, ANN, BOB, other, other, ANN)]
+    assert count_by_payer(commands) == [(ANN, 2), (BOB, 1), (other, 2), (ANN, 1)]
+    assert count_by_payer([]) == []

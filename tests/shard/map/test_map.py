@@ -31,8 +31,8 @@ def test_every_key_has_exactly_one_shard(nodes: int, shards: int, copies: int, s
     at = key_hash(space, key)
     owners = [shard.shard for shard in shard_map.shards if shard.start <= at < shard.end]
     expected = [SYSTEM_SHARD] if space == SYSTEM_SPACE else owners
-    assert [shard_map.shard_of(space, key)] == shard_map.shards_of([space], [key]) == expected
-    assert shard_map.shards_of([space, "system"], [key, key]) == [*expected, 0]
+    assert [shard_map.shard_of(space, key)] == expected
+    assert shard_map.shard_of(SYSTEM_SPACE, key) == SYSTEM_SHARD
 
 
 @given(node_counts, st.integers(1, 64), st.sampled_from([1, 3, 5]))

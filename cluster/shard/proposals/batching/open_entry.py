@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import groupby
 from operator import attrgetter
 
 from cluster.documents.verdicts import Verdicts
 from cluster.foundation.session.operations import Cause, Operation
-from cluster.shard.accounting.fair_shares import FairShareAccounting
+from cluster.shard.accounting.fair_shares import FairShareAccounting, count_by_payer
 from cluster.shard.apply.answers import Origin
 from cluster.shard.model.entries import (
     LogCommand,
@@ -26,7 +25,6 @@ during a long run of one document's commands.
 BYTES_OF_HEADER = 128
 """The typical size of a command without its payload."""
 
-_payer = attrgetter("space", "principal")
 _payload = attrgetter("payload")
 
 
@@ -69,7 +67,7 @@ class OpenEntry:
 
     def spare_ms(self, shares: FairShareAccounting) -> float:
         """Return what the commands are expected to leave of `ENTRY_MS`."""
-        for payer, commands in groupby(self.commands[self._estimated :], _payer):
-            self._expected_ms += shares.measured_ms(*payer) * len(list(commands))
+        for payer, count in count_by_payer(self.commands[self._estimated :]):
+            self._expected_ms += shares.measured_ms(*payer) * count
         self._estimated = len(self.commands)
         return ENTRY_MS - self._expected_ms
