@@ -9,7 +9,7 @@ import math
 from collections.abc import Hashable
 from typing import Final
 
-from cluster.ids import Name
+from cluster.ids import SYSTEM_SPACE, Name
 from cluster.shard.accounting.fair_shares import HALF_LIFE_MS, Account
 
 SHARE: Final = 1 / 3
@@ -57,12 +57,12 @@ class SlowLane:
         self._cheap_ms = self._cheap_before_ms = -math.inf
         """The last cheap run in the document `_cheap`, and in any other document."""
         self.space_changed_ms = -math.inf
-        """When a cheap run last followed one in another space."""
+        """When a cheap run last followed one in another space. Deployments and other system commands do not count."""
 
     def note_cheap(self, document: Name, now_ms: float) -> None:
         """Record that a cheap run has been requested or has ended."""
         if document != self._cheap:
-            if self._cheap and self._cheap[0] != document[0]:
+            if self._cheap and self._cheap[0] != document[0] and SYSTEM_SPACE not in (self._cheap[0], document[0]):
                 self.space_changed_ms = now_ms
             self._cheap = document
             self._cheap_before_ms = self._cheap_ms

@@ -11,7 +11,6 @@ from cluster.shard.proposals import admission, proposer
 from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.batching import builder, validations
 from cluster.shard.proposals.batching.open_entry import ENTRY_MS
-from cluster.shard.scheduling.slow_lane import ACTIVE_MS
 from tests.documents.pauses import pausing
 from tests.node.core.alarm_cluster import authored
 from tests.node.core.replicas.aborting_cluster import A, replica_of
@@ -150,7 +149,6 @@ def test_only_so_many_validations_are_paused(sheets):
 @pytest.mark.parametrize(("keys", "sizes"), [("ab", [30, 30, 20]), ("a", [80])])
 def test_a_burst_is_divided_into_short_entries_between_documents(entries, keys, sizes):
     cluster = PausingCluster(nodes=1)
-    cluster.world.run(2 * ACTIVE_MS)  # the deployment counts as another client
     shares = cluster.leader.core.context.scheduler.shares
     shares.space("tally", 0).principal("alice@acme", 0).each_ms = ENTRY_MS / 30
     client = cluster.client()

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.ids import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.shard.scheduling.slow_lane import ACTIVE_MS, OFFER_MS, SlowLane
 
 BUSY, OTHER = ("game", "a"), ("chat", "lobby")
@@ -63,3 +64,13 @@ def test_the_activity_of_others_counts_although_the_document_itself_has_run_sinc
     lane.note_cheap(OTHER, 100.0)
     lane.note_cheap(BUSY, 200.0)
     assert [lane.active_until_ms(each) for each in (BUSY, OTHER)] == [100.0 + ACTIVE_MS, 200.0 + ACTIVE_MS]
+
+
+def test_a_deployment_does_not_count_as_a_client_of_another_space():
+    lane = SlowLane()
+    for now_ms, document in enumerate([BUSY, (SYSTEM_SPACE, SYSTEM_KEY), BUSY]):
+        lane.note_cheap(document, now_ms)
+    assert lane.space_changed_ms < 0
+
+    lane.note_cheap(OTHER, 5.0)
+    assert lane.space_changed_ms == 5.0
