@@ -202,6 +202,8 @@ def run(live: LiveDocument, run: Run) -> Outcome:
 
 def _adopt_failures(live: LiveDocument, failed: FailedCommands) -> None:
     """Move the exported failures to the new epoch. The count joins that of a tombstone, at the position of the import."""
+    if not (failed or live.failed.kept):
+        return
     kept = tuple(msgspec.structs.replace(each, position=(live.epoch, each.position[1])) for each in failed.kept)
     live.failed = FailedCommands(kept, live.failed.dropped)
     if (dropped := failed.dropped) is not None:

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.errors import RejectedError
 from cluster.shard.proposals.batching.recognizer import recognizer_of
 from tests.documents.conftest import loaded
@@ -55,6 +56,8 @@ class Stage(Document):
 """ + "".join(
     f"    @on.message\n    def {name}(self, ctx: Command, {each[0]}) -> None: ...\n" for name, each in CHANNELS.items()
 )
+CHANNELS[CONSTRUCT_CHANNEL] = CHANNELS["take1"]
+SOURCE += f"    @on.construct\n    def create(self, ctx: Command, {CHANNELS[CONSTRUCT_CHANNEL][0]}) -> None: ...\n"
 VALUES = [
     None,
     True,

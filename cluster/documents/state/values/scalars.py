@@ -19,7 +19,7 @@ from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, pac
 from cluster.documents.paced_values import portions
 from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
-from cluster.documents.state.values.columns import are_all, exhaust
+from cluster.documents.state.values.columns import COLUMN_MIN, are_all, exhaust
 from cluster.documents.stored_formats.rules import (
     ENUM_VALUES,
     EXACT_ASSIGNMENT,
@@ -244,8 +244,11 @@ class StrType(ScalarType, KeyType):
     def keeps(self, values: list[Any]) -> bool:
         if not are_all(str, values):
             return False
-        try:
-            exhaust(map(_encode, portions(values)))  # each string keeps its UTF-8 form for the write that follows
+        try:  # each string keeps its UTF-8 form for the write that follows
+            if len(values) < COLUMN_MIN:
+                _encode(values)
+            else:
+                exhaust(map(_encode, portions(values)))
         except UnicodeEncodeError:
             return False
         return True

@@ -19,7 +19,7 @@ from cluster.documents.api.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.canonical_json import INTEGER_MAX, SMALL_BYTES, decode, encode, has_short_numbers
 from cluster.documents.declaration.channels import Channel
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.runtime import Program
+from cluster.documents.runtime import CONSTRUCT_CHANNEL, Program
 from cluster.documents.state.types import OptionalType, StateType
 from cluster.documents.state.values.dicts import DictType
 from cluster.documents.state.values.lists import ListType
@@ -52,7 +52,7 @@ def recognizer_of(program: Program, channel: str) -> Recognizer:
         return _accept_none
     found = program.recognizers.get(channel)
     if found is None:
-        declared = program.declaration.channels.get(channel)
+        declared = program.channel(channel) if channel == CONSTRUCT_CHANNEL else program.declaration.channels.get(channel)
         if declared is None:  # it is not cached, because a client can send any name
             return _accept_none
         found = program.recognizers[channel] = _build(program, declared)
