@@ -22,6 +22,7 @@ from cluster.shard.persistence import slicing
 from cluster.shard.persistence.housekeeping import IDLE_MS, housekeep
 from cluster.shard.persistence.space_scan import SpaceScan
 from cluster.shard.scheduling.scheduler import Scheduler
+from cluster.shard.scheduling.slow_lane import ACTIVE_MS
 from cluster.shard.storage.engine import Batch
 from tests.documents.pauses import pausing
 from tests.node.core.tally import TallyInstance, TallyLoader, TallyProgram
@@ -337,3 +338,14 @@ def test_a_withdrawn_verdict_is_dropped_at_once_but_not_during_a_run(monkeypatch
     assert dropped == [("b", "ann", "source", None)]
     shard.finish("a")
     assert dropped[1:] == [("a", "ann", "source", None)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "idle_ms", "is_lone"),
+    [("aa", ACTIVE_MS + 1, True), ("aa", 0, False), ("a", ACTIVE_MS + 1, False), ("baa", ACTIVE_MS + 1, False)],
+)
+def test_a_lone_burst_is_a_whole_entry_of_several_commands_for_the_only_document_in_use(keys, idle_ms, is_lone):
+    shard = Slow()
+    shard.clock_ms += idle_ms
+    shard.start(*[shard.add(key, 1) for key in keys])
+    assert (FIBERS.lone_burst == FIBERS.slices) == is_lone
