@@ -1,16 +1,12 @@
 """The decoder for compressed header blocks (HPACK, RFC 7541).
 
-A call with a deadline has a block that was never seen before. Most of it is references to the table, which are resolved
-without a Python loop, as is the Huffman code. The tables come from `hpack`, whose decoder is the reference in the tests.
+A call with a deadline has a block that was never seen before. Most of it is references to the table. The tables come from
+`hpack`, whose decoder is the reference in the tests.
 """
 
 from __future__ import annotations
 
 import functools
-import re
-from binascii import hexlify
-from itertools import accumulate
-from operator import getitem
 from typing import Any, Final
 
 from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
@@ -30,18 +26,15 @@ _INDEXED: Final = 0x80
 _INSERTED: Final = 0x40
 _RESIZE: Final = 0x20
 """The lowest first byte of each representation (section 6). Below them are the literals that leave the table alone."""
-_PREFIX_MASKS: Final = b"\x0f" * 32 + b"\x1f" * 32 + b"\x3f" * 64 + b"\x7f" * 128
-"""For each first byte, the bits in which its integer begins."""
-_match_short_indexes: Final = re.compile(rb"[\x81-\xfe]+").match
-_WITHOUT_TOP_BIT: Final = bytes(range(128)) * 2
+_PREFIX_MASKS: Final = b"\x0f" * 32 + b"\x1f" * 32 + b"\x3f" * 64
+"""For each first byte below `_INDEXED`, the bits in which its integer begins."""
+_INDEX_MASK: Final = 0x7F
 _FIRST_DYNAMIC: Final = 1 + len(HeaderTable.STATIC_TABLE)
 
 _State = list[Any]
 """A state of the Huffman automaton: the next state for each nibble, then the output for each nibble, then that for the end of
 the string. An output of None is an error.
 """
-_NEXT_SLOTS: Final = bytes.maketrans(b"0123456789abcdef", bytes(range(16)))
-_OUTPUT_SLOTS: Final = bytes.maketrans(b"0123456789abcdef.", bytes(range(16, 33)))
 
 
 class Decompressor:
@@ -69,22 +62,22 @@ class Decompressor:
         try:
             while at < size:
                 first = block[at]
-                if first > _INDEXED and (run := _match_short_indexes(block, at)):
-                    headers += map(table.__getitem__, run[0].translate(_WITHOUT_TOP_BIT))
-                    at = run.end()
+                at += 1
+                if first >= _INDEXED:
+                    number = first - _INDEXED
+                    if number == _INDEX_MASK:
+                        number, at = _long_integer(block, at, number)
+                    elif not number:
+                        raise ValueError("0 is not an index")
+                    headers.append(table[number])
                     continue
 
                 mask = _PREFIX_MASKS[first]
                 number = first & mask
-                at += 1
                 if number == mask:
                     number, at = _long_integer(block, at, mask)
 
-                if first >= _INDEXED:
-                    if not number:
-                        raise ValueError("0 is not an index")
-                    headers.append(table[number])
-                elif first >= _INSERTED or first < _RESIZE:
+                if first >= _INSERTED or first < _RESIZE:
                     if number:
                         name = table[number][0]
                     else:
@@ -116,6 +109,8 @@ class Decompressor:
 
 def _long_integer(block: bytes, at: int, number: int) -> tuple[int, int]:
     """Return an integer that has filled its prefix, and the offset after it (section 5.1)."""
+    if block[at] < 128:
+        return number + block[at], at + 1
     for shift in (0, 7, 14, 21, 28):
         byte = block[at]
         at += 1
@@ -144,10 +139,18 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
 
 def _expand(coded: bytes) -> bytes:
     """Decode a Huffman-coded string."""
-    nibbles = hexlify(coded)
-    states = accumulate(nibbles.translate(_NEXT_SLOTS), getitem, initial=_huffman_start())
+    state = _huffman_start()
+    parts = []
+    for byte in coded:
+        high = byte >> 4
+        low = byte & 15
+        parts.append(state[16 + high])
+        state = state[high]
+        parts.append(state[16 + low])
+        state = state[low]
+    parts.append(state[32])
     try:
-        return b"".join(map(getitem, states, (nibbles + b".").translate(_OUTPUT_SLOTS)))
+        return b"".join(parts)
     except TypeError:
         raise ValueError("a Huffman-coded string has an invalid end") from None
 
