@@ -269,6 +269,25 @@ def test_the_table_is_the_same_however_a_series_is_divided(seed: int, monkeypatc
         assert msgspec.msgpack.encode(together.encodable()) == msgspec.msgpack.encode(singly.encodable())
 
 
+def test_a_session_that_a_retry_has_decoded_follows_later_changes() -> None:
+    table, who = SessionTable(), session(1)
+    run(table, who, 1)
+    table.encodable()
+    assert run(table, who, 1) is SessionDecision.REPEAT
+    table.forget_answers()
+    assert run(table, who, 1) is SessionDecision.UNKNOWN
+
+    key = session(2)
+    run(table, key, 0)
+    table.encodable()
+    assert run(table, key, 0) is SessionDecision.REPEAT
+    for number in range(KEYS):
+        run(table, session(3 + number), 0)
+    assert run(table, key, 0, payload=b"[]") is SessionDecision.RUN, "this table keeps no evicted keys"
+    table.encodable()
+    assert run(table, key, 0, payload=b"[]") is SessionDecision.REPEAT
+
+
 def test_a_series_runs_as_far_as_its_session_allows() -> None:
     table = SessionTable()
     assert table.series_length(session(1), [1, 2, 3, 5, 6]) == 3
