@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import groupby, repeat
-from operator import add, attrgetter
+from operator import attrgetter
 from typing import Final
 
 from msgspec import Struct
@@ -37,9 +37,6 @@ NAMES_MAX: Final = 1_000
 WAIT_MS: Final = 50
 
 _space = attrgetter("space")
-_key = attrgetter("key")
-_principal = attrgetter("principal")
-_steps = attrgetter("steps")
 
 
 class Payment(Struct, frozen=True, array_like=True):
@@ -180,7 +177,7 @@ class Usage:
 
     def charge(self, commands: Iterable[LogCommand], outcomes: Iterable[Outcome]) -> None:
         """Charge for executed commands that this node proposed."""
-        costs = list(map(add, map(_steps, outcomes), repeat(MESSAGE_STEPS)))
+        costs = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
         end = 0
         for space, group in groupby(commands, _space):
             own = list(group)
@@ -190,8 +187,8 @@ class Usage:
             total = sum(steps)
             use = self._of(space)
             use.steps += total
-            use.documents.add(list(map(_key, own)), steps)
-            use.principals.add(list(map(_principal, own)), steps)
+            use.documents.add([command.key for command in own], steps)
+            use.principals.add([command.principal for command in own], steps)
             self._pay(space, total)
 
     def charge_read(self, space: str, key: str, principal: str, steps: int) -> None:
@@ -260,7 +257,8 @@ def by_principal(commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) ->
     """Return (principal, number of commands, handler steps) for executed commands. A principal may appear more than once."""
     if len(commands) == 1:
         return ((commands[0].principal, 1, outcomes[0].steps),)
-    principals = list(map(_principal, commands))
+    principals = [command.principal for command in commands]
+    steps = [outcome.steps for outcome in outcomes]
     if principals.count(principals[0]) == len(principals):  # one session's batch
-        return ((principals[0], len(principals), sum(map(_steps, outcomes))),)
-    return zip(principals, repeat(1), map(_steps, outcomes))
+        return ((principals[0], len(principals), sum(steps)),)
+    return zip(principals, repeat(1), steps)

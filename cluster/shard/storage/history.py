@@ -14,7 +14,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from operator import add
 
 from cluster.errors import HistoryTrimmed, StorageDamaged
 from cluster.ids import DocumentId, ShardId
@@ -71,10 +70,9 @@ class HistoryStore:
 
     def append_all(self, batch: Batch, rows: Sequence[tuple[DocumentId, int, int, int, bytes]]) -> None:
         """Like `append`, for one or more rows."""
-        documents, epochs, first_indexes, counts, bodies = zip(*rows, strict=True)
-        names = list(map(keys.history_entry, keys.history_documents(self._shard, documents), epochs, first_indexes))
-        counted = list(map(add, map(_COUNT.pack, counts), bodies))
-        batch.put_all(_HISTORY, names, keys.seal_all(_HISTORY, names, counted))
+        for document, epoch, first_index, count, body in rows:
+            key = keys.history_entry(keys.history_document(self._shard, document), epoch, first_index)
+            batch.put(_HISTORY, key, keys.seal(_HISTORY, key, _COUNT.pack(count) + body))
 
     def read(self, document: DocumentId, epoch: int, from_index: int, limit: int) -> Iterator[tuple[int, int, bytes]]:
         """Yield the rows that hold the next `limit` commands, as (first_index, count, body).

@@ -46,9 +46,8 @@ expects a key must check for it, as cluster/shard/storage/log.py does for entrie
 from __future__ import annotations
 
 import struct
-from collections.abc import Container, Iterable, Iterator, Sequence
-from itertools import chain, repeat
-from operator import add, mod
+from collections.abc import Container
+from itertools import chain
 from zlib import crc32
 
 from cluster.errors import InvalidName, StorageDamaged
@@ -95,8 +94,6 @@ _U32 = struct.Struct(">I")
 _SHARD_KIND = struct.Struct(">BIB")
 _TERM_START = struct.Struct(">BIQ")
 
-_HISTORY_NAME = "%s\0%s\0"
-
 _ASIDE = 0x8000_0000
 
 SHARD_MAX = 0xFFFF_FFFF
@@ -113,12 +110,6 @@ def family_seed(family: Family) -> int:
 def seal(family: Family, key: bytes, body: bytes) -> bytes:
     """Return the value to store under `key`: the checksum followed by the body."""
     return _CHECKSUM.pack(crc32(body, crc32(key, _FAMILY_SEED[family]))) + body
-
-
-def seal_all(family: Family, keys: Iterable[bytes], bodies: Sequence[bytes]) -> list[bytes]:
-    """Like `seal`, for many values."""
-    checksums = map(crc32, bodies, map(crc32, keys, repeat(_FAMILY_SEED[family])))
-    return list(map(add, map(_CHECKSUM.pack, checksums), bodies))
 
 
 def seal_parts(family: Family, key: bytes, parts: list[bytes]) -> bytes:
@@ -370,12 +361,7 @@ def history_space(shard: ShardId, space: str) -> bytes:
 
 def history_document(shard: ShardId, document: DocumentId) -> bytes:
     """Return the prefix of all HISTORY keys of a document."""
-    return _U32.pack(shard) + (_HISTORY_NAME % document).encode()
-
-
-def history_documents(shard: ShardId, documents: Iterable[DocumentId]) -> Iterator[bytes]:
-    """Like `history_document`, for many documents."""
-    return map(add, repeat(_U32.pack(shard)), map(str.encode, map(mod, repeat(_HISTORY_NAME), documents)))
+    return _U32.pack(shard) + f"{document[0]}\0{document[1]}\0".encode()
 
 
 def history_entry(prefix: bytes, epoch: int, first_index: int) -> bytes:

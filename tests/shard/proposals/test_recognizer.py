@@ -134,7 +134,7 @@ def test_validation_agrees_on_every_recognized_payload(seed):
 )
 def test_nothing_is_recognized_that_a_limit_or_the_class_rejects(limits, channel):
     program = loaded(SOURCE)
-    program._settings = type(program.settings)(**limits)
+    program.settings = type(program.settings)(**limits)
     payload = encode(CHANNELS.get(channel, ("", {}))[1])
     with pytest.raises(RejectedError):
         program.check_sent(channel, payload)
