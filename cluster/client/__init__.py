@@ -25,8 +25,6 @@ contexts.py          a user's saved contexts
 Sequencing, retries and resumption are implemented without I/O in `cluster.foundation.session.client`.
 """
 
-from typing import TYPE_CHECKING
-
 from cluster.client.asks import Ask, Asks
 from cluster.client.client import Answer, Client, Document, PendingAnswer, connect
 from cluster.client.connection.channel import ForkedProcess
@@ -39,6 +37,7 @@ from cluster.client.pages import page_after, page_before
 from cluster.client.watch import Change, Watch
 from cluster.documents.refusal import Refusal
 from cluster.documents.state.values.blob import Blob, BlobReference
+from cluster.documents.words import words
 from cluster.foundation.session.client_events import Settings
 from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found
 
@@ -74,15 +73,3 @@ __all__ = [
     "page_before",
     "words",
 ]
-
-if TYPE_CHECKING:
-    from cluster.documents.words import words
-else:
-
-    def __getattr__(name: str) -> object:
-        """Import `words` on first use, because its patterns are slow to compile and few programs need them."""
-        if name != "words":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from cluster.documents.words import words
-
-        return words

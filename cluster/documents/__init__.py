@@ -39,6 +39,7 @@ words.py              splits text into the terms that a search compares
 canonical_json.py     strict JSON decoding and canonical encoding
 paced_msgpack.py      encodes and decodes large MessagePack values with pause points
 paced_values.py       sorts, encodes, hashes and frees large plain values with pause points
+columns.py            loops over many values of one type, with pause points
 header_parameters.py  a parser for the parameters of media types and multipart headers
 
 To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),

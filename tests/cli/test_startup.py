@@ -28,7 +28,7 @@ observe()
 
 SERVER = ["grpc", "cryptography", "rocksdict", "cluster.router.server", "cluster.node.node", "cluster.shard.replica"]
 RUNTIME = [*SERVER, "cluster.replay", "cluster.shard.apply", "cluster.documents.execution", "cluster.documents.deploy.loader"]
-CALLER = [*RUNTIME, "cluster.documents.sandbox", "cluster.documents.words", "psutil", "cluster.foundation.config"]
+CALLER = [*RUNTIME, "cluster.documents.sandbox", "psutil", "cluster.foundation.config"]
 
 
 def observed(program: str, *arguments: str) -> dict:

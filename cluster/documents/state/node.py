@@ -22,10 +22,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
+from cluster.documents.columns import flattened
 from cluster.documents.meter import ITEMS_PER_STEP, METER, TrackedContainer, charge_since, charge_visited, paced, pause_point
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
-from cluster.documents.state.values.columns import flattened
 from cluster.documents.stored_formats.rules import STORED_OBJECTS, VALIDATION_STEPS
 
 if TYPE_CHECKING:

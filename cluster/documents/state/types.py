@@ -18,11 +18,11 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.columns import COLUMN_MIN, convert_present, present
 from cluster.documents.meter import METER, paced
 from cluster.documents.paced_values import portions
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import Node, check_depth, snapshot
-from cluster.documents.state.values.columns import COLUMN_MIN, convert_present, present
 from cluster.documents.stored_formats.rules import DETAILED_ERRORS, FIRST_FORMAT
 
 Schema = dict[str, Any]
@@ -93,7 +93,7 @@ class StateType:
     """The validator and codec for one type that a document can declare.
 
     A value has three forms: the Python form that handlers use, the plain form that is stored, and the JSON form for clients.
-    The methods with plural names take a column of values (values/columns.py), and agree with one call for each value.
+    The methods with plural names take a column of values (`cluster.documents.columns`), and agree with one call per value.
 
     name: the type as the author would write it.
     leaf: whether the values are immutable.

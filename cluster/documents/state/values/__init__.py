@@ -2,7 +2,6 @@
 
 annotations.py  resolves an annotation to a state type, or explains why it is unsupported
 nested_types.py finds the types that are nested in a type
-columns.py      loops over many values of one type
 scalars.py      immutable scalar types, and their table
 frozen.py       the author's immutable classes: frozen dataclasses and Structs
 tuples.py       tuples and NamedTuples

@@ -16,6 +16,7 @@ from itertools import repeat
 from operator import setitem
 from typing import Any, Final, TypeVar
 
+from cluster.documents.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited, paced
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
@@ -36,7 +37,6 @@ from cluster.documents.state.node import (
     stored_plain,
 )
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, kept_for
-from cluster.documents.state.values.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.state.values.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.stored_formats.rules import (
     FULL_METERING,

@@ -15,6 +15,7 @@ from itertools import count, repeat
 from operator import attrgetter, setitem
 from typing import Any, SupportsIndex, TypeVar, overload
 
+from cluster.documents.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.meter import METER, charge_copied, charge_visited, check_affordable, paced, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
@@ -36,7 +37,6 @@ from cluster.documents.state.node import (
     stored_plain,
 )
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
-from cluster.documents.state.values.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
 from cluster.documents.state.values.local_keys import in_utc
 from cluster.documents.stored_formats.rules import (
     FULL_METERING,

@@ -15,11 +15,11 @@ from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
 
+from cluster.documents.columns import COLUMN_MIN, are_all, exhaust
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, paced
 from cluster.documents.paced_values import portions
 from cluster.documents.portable.iso_8601 import datetime_from
 from cluster.documents.state.types import KeyType, Schema, StateType, Use, check_encodable, expected
-from cluster.documents.state.values.columns import COLUMN_MIN, are_all, exhaust
 from cluster.documents.stored_formats.rules import (
     ENUM_VALUES,
     EXACT_ASSIGNMENT,

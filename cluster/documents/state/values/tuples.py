@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.documents.columns import are_all, flattened
 from cluster.documents.meter import METER, uncounted
 from cluster.documents.pause_marks import unpausable
 from cluster.documents.state.node import check_depth, check_immutable
 from cluster.documents.state.schema_definitions import Definitions
 from cluster.documents.state.types import KeyType, Schema, StateType, expected, prefix_error
-from cluster.documents.state.values.columns import are_all, flattened
 from cluster.documents.state.values.scalars import DecimalType
 from cluster.documents.stored_formats.rules import EXTENDED_FIELD_TYPES, SHARED_IMMUTABLES
 

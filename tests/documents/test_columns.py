@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from cluster.documents.columns import COLUMN_MIN
 from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW, SEMANTICS
 from cluster.documents.state import Journal, Record, StateRoot, field_spec, state_type
 from cluster.documents.state.node import DEPTH_MAX
-from cluster.documents.state.values.columns import COLUMN_MIN
 from cluster.errors import InvalidPayload
 from tests.documents.conftest import handler_source, loaded
 from tests.documents.state.generated_writes import transcript
