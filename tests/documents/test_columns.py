@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from cluster.documents.columns import COLUMN_MIN
 from cluster.documents.meter import ITEMS_PER_POINT, METER, PAUSE_NOW, SEMANTICS
 from cluster.documents.state import Journal, Record, StateRoot, field_spec, state_type
 from cluster.documents.state.node import DEPTH_MAX
+from cluster.documents.state.values.scalars import IntType
 from cluster.errors import InvalidPayload
 from tests.documents.conftest import handler_source, loaded
 from tests.documents.state.generated_writes import transcript
@@ -25,6 +27,12 @@ class Item(Record):
 
 class Chain(Record):
     rest: list[Chain]
+
+
+class Tree(Record):
+    size: int
+    listed: list[Tree | None]
+    named: dict[str, Tree | None]
 
 
 def both_ways(monkeypatch: pytest.MonkeyPatch, observe: Callable[[], Any]) -> Any:
@@ -86,6 +94,34 @@ def test_columns_have_the_same_depth_limit(monkeypatch: pytest.MonkeyPatch, leve
 
     errors = both_ways(monkeypatch, lambda: [store(lambda: kind.from_json(sent)), store(lambda: built)])
     assert ["nested more than" in error for error in errors] == [levels == DEPTH_MAX // 2] * 2
+
+
+@pytest.mark.parametrize("field", ["listed", "named"])
+def test_a_deep_error_is_met_at_most_once_per_level(monkeypatch: pytest.MonkeyPatch, field: str) -> None:
+    """Retries that multiply from level to level would let a small message occupy the leader for minutes."""
+    levels = 10
+    leaf: dict[str, Any] = {"size": 1, "listed": [], "named": {}}
+    sent = leaf | {"size": "?"}
+    for _ in range(levels):
+        children = [sent, *[None] * COLUMN_MIN]
+        sent = leaf | {field: children if field == "listed" else {str(at): each for at, each in enumerate(children)}}
+
+    seen = []
+    from_json = IntType.from_json
+
+    def note(kind: IntType, value: Any, depth: int = 0) -> int:
+        seen.append(value)
+        return from_json(kind, value, depth)
+
+    monkeypatch.setattr(IntType, "from_json", note)
+    with pytest.raises(ValueError, match=r"Tree\.size: expected an integer"):
+        state_type(Tree, owner=Tree).from_json(sent)
+    assert seen.count("?") <= levels + 1
+
+
+def test_a_column_of_dictionaries_has_no_duplicate_key() -> None:
+    with pytest.raises(ValueError, match="duplicate key"):
+        state_type(list[dict[Decimal, int]], owner=Item).from_json([{"1": 1, "1.0": 2}] * COLUMN_MIN)
 
 
 def test_a_column_has_pause_points_throughout(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -134,7 +134,7 @@ def _migrate(
     instance = DocumentInstance(program, document, is_new=False)
     try:
         instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
-    except StorageDamaged as error:  # the old class loaded this state, so it is intact but incompatible
+    except StorageDamaged as error:  # the old code has just dumped this state, so it is intact but incompatible
         return None, _refuse_upgrade(invocation, error.message)
     if new.semantics >= CLAIMS_PER_DEPLOYMENT:
         instance.forget_claims()

@@ -222,7 +222,11 @@ class StateType:
         return not values
 
     def from_regular(self, values: list[Any], depth: int) -> list[Any]:
-        """Convert decoded JSON values for which `are_regular` is true. If one is invalid, it raises an arbitrary exception."""
+        """Convert decoded JSON values for which `are_regular` is true. If one is invalid, it raises an arbitrary exception.
+
+        Types that can be recursive override this. If they called `from_json`, each level would repeat the work below it after
+        an error, which takes exponential time.
+        """
         return values if self.keeps(values) else list(map(self.from_json, paced(values), repeat(depth)))
 
     def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:

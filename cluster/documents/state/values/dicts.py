@@ -16,7 +16,7 @@ from itertools import repeat
 from operator import setitem
 from typing import Any, Final, TypeVar
 
-from cluster.documents.columns import COLUMN_MIN, are_all, are_none, convert_groups, flattened
+from cluster.documents.columns import COLUMN_MIN, Convert, are_all, are_none, convert_groups, flattened
 from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited, paced
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
@@ -442,6 +442,16 @@ def _plain_dict(other: Any) -> dict[Any, Any]:
     return other  # type: ignore[no-any-return]
 
 
+def _converted_dicts(dicts: list[Any], convert_keys: Convert, convert_values: Convert) -> list[Any]:
+    """Convert the keys of all dicts as one column, and their values as another. Raises ValueError if two keys become equal."""
+    keys = convert_groups(convert_keys, dicts)
+    values = convert_groups(convert_values, list(map(dict.values, paced(dicts))))
+    converted = list(map(dict, map(zip, map(paced, keys), values)))
+    if sum(map(len, paced(converted))) != sum(map(len, paced(dicts))):
+        raise ValueError(_DUPLICATE_KEY)
+    return converted
+
+
 class DictType(StateType):
     """The state type of `dict[K, V]`. Its JSON form is an object whose member names are the keys, encoded as strings."""
 
@@ -530,15 +540,19 @@ class DictType(StateType):
             return False
         return self.value.are_regular(flattened(list(map(dict.values, paced(values)))))
 
+    def from_regular(self, values: list[Any], depth: int) -> list[Any]:
+        if values:
+            check_depth(depth)
+        entries = _converted_dicts(values, self._keys_of, partial(self.value.from_regular, depth=depth + 1))
+        return list(map(Dict, repeat(self), paced(entries)))
+
     def canonical_regular(self, values: list[Any], depth: int) -> list[Any]:
         if values:
             check_depth(depth)
-        names = convert_groups(self._canonical_names, values)
-        items = convert_groups(partial(self.value.canonical_regular, depth=depth + 1), list(map(dict.values, paced(values))))
-        shown = list(map(dict, map(zip, map(paced, names), items)))
-        if sum(map(len, paced(shown))) != sum(map(len, paced(values))):
-            raise ValueError(_DUPLICATE_KEY)
-        return shown
+        return _converted_dicts(values, self._canonical_names, partial(self.value.canonical_regular, depth=depth + 1))
+
+    def _keys_of(self, names: list[str]) -> list[Any]:
+        return list(self.key.from_wire_keys(names))
 
     def _canonical_names(self, names: list[str]) -> list[str]:
         return list(map(self.key.step_of, self.key.from_wire_keys(names)))
