@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 from collections.abc import Iterable
 from unittest.mock import Mock
@@ -13,12 +14,13 @@ import pytest
 from cluster.foundation.http2 import frames
 from cluster.foundation.http2.frames import frame
 from cluster.foundation.http2.headers import CREDENTIALS, Malformed, RequestParser
-from cluster.foundation.http2.messages import frame_message
+from cluster.foundation.http2.messages import CallFailed, frame_message
 from cluster.foundation.http2.server.call import Requests, UnaryRequestMethod
 from cluster.foundation.http2.server.protocol import Http2Protocol
 from cluster.foundation.http2.server.server import Http2Server
 from cluster.router.auth.identity import PRINCIPAL_METADATA
 from cluster.router.auth.token_identity import TOKEN_METADATA
+from tests.leaks.cycles import dead_cycles
 
 START = [(":method", "POST"), (":scheme", "http"), (":path", "/a/One"), ("content-type", "application/grpc")]
 
@@ -113,3 +115,11 @@ def test_a_request_is_parsed_alike_whatever_came_before_it() -> None:
         assert parse(parser, headers) == expected, headers
         valid += expected is not None
     assert 1_000 < valid < 4_000
+
+
+def test_a_call_with_invalid_metadata_leaves_no_cycle() -> None:
+    client = Client()
+    request = client.request([("trace-bin", "!")], frame_message(b""))
+    gc.collect()
+    client.protocol.data_received(request)
+    assert not any(isinstance(member, CallFailed) for cycle in dead_cycles() for member in cycle)
