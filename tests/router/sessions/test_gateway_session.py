@@ -159,3 +159,11 @@ async def test_a_copy_of_an_operation_is_a_call_of_its_own_and_acknowledges_the_
     assert isinstance(reply, Reply)
     assert reply.index == 3
     assert again.acked_through >= original.sequence
+
+
+async def test_a_callers_key_is_kept_even_if_its_hash_looks_generated() -> None:
+    calls = UnaryCalls(EchoBackend(), Limits(), random.Random(1))
+    creation = write(kind=Kind.CREATE)
+    creation.session = key = bytes(4) + b"k" * 12
+    await calls.run(creation, None)
+    assert creation.session == key
