@@ -9,6 +9,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.reads import fanout as fanning
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.viewers import WatchGroupLimits
+from cluster.shard.scheduling.read_scheduler import ReadScheduler
 from tests.shard.parts import SHARD
 from tests.shard.persistence.disk import Disk, name
 from tests.shard.reads.authored import COUNTER, Authored
@@ -74,6 +75,20 @@ def test_small_rooms_are_served_whole_until_the_time_is_up(monkeypatch):
     assert (list_served(turn), shard.fanout.unfinished) == ([1, 2, 3, 4], True)
     shard.fanout.flush(turn, lambda: True)
     assert (list_served(turn), shard.fanout.unfinished) == ([1, 2, 3, 4, 5, 6], False)
+
+
+def test_a_small_room_is_slow_only_until_the_round_after_a_deferred_one():
+    shard = Disk("a")
+    watch(shard, [1, 2])
+    reads = shard.fanout.reads = ReadScheduler()
+    reads.block(A)
+    shard.fanout.flush(change(shard, shard.add("a", 1)))
+    reads.unblock(A)
+    reads.run(turn := ReadyBuilder(), caught_up=True)
+    assert (sorted(list_served(turn)), shard.fanout.is_slow(A)) == ([1, 2], True)
+
+    shard.fanout.flush(change(shard, shard.add("a", 1)))
+    assert not shard.fanout.is_slow(A)
 
 
 def test_a_viewer_shares_no_delta_once_its_rights_may_have_changed(monkeypatch):
