@@ -585,6 +585,17 @@ def test_a_document_has_one_upgrade_at_a_time_and_gets_another_if_that_is_lost(e
     assert (batcher.is_upgrading(name), len(batcher.upgrade_jobs())) == (False, 1)
 
 
+def test_an_upgrade_stays_awaited_until_its_document_is_checked() -> None:
+    parts, keys = with_many(TOUCHED_AT_ONCE + 1)
+    for key in keys:
+        parts.cache.touch(("tally", key))
+    awaited = [keys[1], keys[-1]]
+    for key in awaited:
+        parts.batcher.upgrades.note_awaited(("tally", key))
+    jobs = parts.batcher.upgrade_jobs() + parts.batcher.upgrade_jobs()
+    assert [job.command.key for job in jobs if job.is_awaited] == awaited
+
+
 def test_upgrade_checks_end_with_their_slice_and_skip_held_documents(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slice_budget, "ROWS_MAX", 2)
     parts, keys = with_many(3)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.documents.runtime import (
-    UPGRADE_CHANNEL,
-)
+from cluster.documents.runtime import UPGRADE_CHANNEL
 from cluster.errors.obstacles import Obstacle
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.ids import Name
@@ -66,6 +64,7 @@ class UpgradeJobs:
                 command = LogCommand(_UPGRADE, *name, UPGRADE_CHANNEL, b"", UPGRADER, b"", 0, 0, b"")
                 jobs.append(Job(command, is_awaited=is_awaited))
 
+        if not self._cache.touched:
             self._upgrades.forget_awaited()
         return jobs
 
