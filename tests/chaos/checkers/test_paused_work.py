@@ -13,11 +13,12 @@ from chaos.checkers import balances
 from chaos.checkers.busy_loops import TURNS_MAX, BusyLoops
 from chaos.checkers.observer import Observer, by_event
 from chaos.checkers.violation import Violation
-from chaos.sim.pauses import LONG_SLICES, SLICES, _Pauses
+from chaos.sim.pauses import LONG_SLICES, POINTS_SKIPPED_MAX, SLICES, _Pauses
 from chaos.sim.world import World
 from cluster.documents.fibers import FIBERS, Paused, may_pause, pausable
 from cluster.documents.meter import METER, pause_point
 from cluster.foundation.session.operations import Kind
+from cluster.shard.apply.task import Task
 from cluster.shard.model.entries import CommandKind, LogCommand
 
 RING = LogCommand(CommandKind.SEND, balances.SPACE, "t0", "ring", b"{}", "c0@sim", b"", 0, 0, b"")
@@ -42,6 +43,26 @@ def pause(world, slices):
     with pytest.raises(Paused) as paused:
         FIBERS.run(_Pauses(world, random.Random(1))._pausing, "paused", 0, slices, call, (pause_point,))
     return paused.value.fiber
+
+
+def test_any_document_of_an_entry_may_be_the_first_to_pause(world):
+    pauses = _Pauses(world, random.Random(1))
+    pauses._rate = 0.3
+    pauses._replica_of = lambda task: Stub(split_staging=None, compactor=Stub(retention=Stub(sending=())))
+
+    def run_each(shares, started, task):
+        for share in shares:
+            started.append(share)
+            for _ in range(POINTS_SKIPPED_MAX):
+                call(pause_point)
+
+    paused = set()
+    for _ in range(100):
+        try:
+            pauses.run(run_each, iter("abc"), started := [], MagicMock(spec=Task))
+        except Paused:
+            paused.add(started[-1])
+    assert paused == set("abc")
 
 
 def never_waiting(world):
