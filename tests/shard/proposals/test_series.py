@@ -53,7 +53,7 @@ def prepare(chance):
         if operation.principal in queued.get((operation.space, operation.key), ()):
             raise Undecided
 
-    parts.checks.remote_policies = SimpleNamespace(queued=queued, check_order=check_order)
+    parts.checks.remote_policies = SimpleNamespace(check_order=check_order)
     for key, state in zip(chance.sample(KEYS, 3), chance.sample(STATES, 3), strict=True):
         live = parts.live(key)
         match state:

@@ -8,7 +8,6 @@ do not come from the cluster itself.
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 
 from cluster.documents.canonical_json import SMALL_BYTES
@@ -153,19 +152,15 @@ class CommandBuilder:
         if operation.space in self._shared.metadata.deleted:
             raise space_deleted(operation.space)
         name = (operation.space, operation.key)
-        if self.cache.unready.held and name in self.cache.unready.held:
-            raise held_error()
-
         kind = ASKED[operation.kind]
+        self.check_unblocked(name, kind, operation)
+
         if self._shared.usage.leases and kind not in _FREE:
             self._check_balance(operation)
         if kind in _CREATES:
             self.cache.check_owned(*name)
             if kind == CommandKind.CREATE:
                 self._check_not_erased(operation)
-        # Other operations may be waiting for a creation.
-        if self._checks.remote_policies is not None and not (kind in _CREATES and name in self.creations.code_hashes):
-            self._checks.remote_policies.check_order(operation)
 
         asked = KINDS[kind].asked
         assert asked is not None, "clients can request this command kind"
@@ -260,11 +255,13 @@ class CommandBuilder:
         is_plain = instance is not None and instance.links is None and instance.remote_policies is None
         return is_plain and suspension.is_standing(live, self._shared.metadata)
 
-    def obstacles(self) -> list[Collection[Name]]:
-        """Return the collections of documents for which `build` may raise, although they are in memory and plain."""
-        remote_policies = self._checks.remote_policies
-        queued = NO_ENTRIES if remote_policies is None else remote_policies.queued
-        return list(filter(None, (self.cache.unready.held, self.cache.offloading, queued)))
+    def check_unblocked(self, name: Name, kind: int, operation: Operation) -> None:
+        """Raise Unavailable if a document is held, and Undecided if the sender's earlier operations on it are waiting."""
+        if name in self.cache.unready.held:
+            raise held_error()
+        # Other operations may be waiting for a creation.
+        if self._checks.remote_policies is not None and not (kind in _CREATES and name in self.creations.code_hashes):
+            self._checks.remote_policies.check_order(operation)
 
     def _check_document(self, live: LiveDocument, operation: Operation) -> Verdicts:
         """Raise unless a document may serve an operation now, and return the verdicts for its command."""

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.documents.runtime import (
-    Code,
-)
+from cluster.documents.runtime import Code
 from cluster.foundation.session.identity import IDENTITY_BYTES, is_gateway_session
 from cluster.foundation.session.operations import Operation
 from cluster.foundation.session.table import Answer, SessionDecision

@@ -9,13 +9,8 @@ from cluster.documents.verdicts import Verdicts
 from cluster.foundation.session.operations import Cause, Operation
 from cluster.shard.accounting.fair_shares import FairShareAccounting, count_by_payer
 from cluster.shard.apply.answers import Origin
-from cluster.shard.model.entries import (
-    LogCommand,
-    Pin,
-)
-from cluster.shard.proposals.remote_policies.commands import (
-    CommandWithVerdicts,
-)
+from cluster.shard.model.entries import LogCommand, Pin
+from cluster.shard.proposals.remote_policies.commands import CommandWithVerdicts
 
 ENTRY_MS = 15.0
 """The expected time after which an entry takes no commands of another document. Apply can yield only between entries, or

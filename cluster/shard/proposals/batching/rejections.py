@@ -8,10 +8,7 @@ An operation that is rejected here was never logged, so it consumes no sequence 
 
 from __future__ import annotations
 
-from cluster.documents.runtime import (
-    ADDED_CHANNEL,
-    Code,
-)
+from cluster.documents.runtime import ADDED_CHANNEL, Code
 from cluster.errors import (
     AskClosed,
     ClusterError,

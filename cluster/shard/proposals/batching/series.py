@@ -24,7 +24,6 @@ from cluster.documents.runtime import (
     Program,
 )
 from cluster.documents.state.values.blob import uploads_in
-from cluster.foundation.empty import NO_ITEMS
 from cluster.foundation.session.claims import IDENTIFY_CHANNEL
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import Name
@@ -32,17 +31,12 @@ from cluster.shard.accounting.fair_shares import FairShareAccounting
 from cluster.shard.apply.drafts import NO_PARAMETERS
 from cluster.shard.faults.suspension import is_impaired
 from cluster.shard.messages.ready import StreamKey
-from cluster.shard.model.entries import (
-    LogCommand,
-    is_document,
-)
+from cluster.shard.model.entries import LogCommand, is_document
 from cluster.shard.proposals.batching.builder import CommandBuilder
 from cluster.shard.proposals.batching.dependencies import BatcherDependencies
 from cluster.shard.proposals.batching.open_entry import OpenEntry
 from cluster.shard.proposals.batching.recognizer import Recognizer, recognizer_of
-from cluster.shard.proposals.remote_policies.commands import (
-    CommandWithVerdicts,
-)
+from cluster.shard.proposals.remote_policies.commands import CommandWithVerdicts
 from cluster.shard.scheduling.clearances import is_in_any
 from cluster.shard.scheduling.handler_costs import HandlerCost
 
@@ -73,7 +67,7 @@ class Series:
     shares: None unless entries must end after `ENTRY_MS`.
     """
 
-    __slots__ = ("_builder", "_handlers", "_last", "_obstacles", "_shared", "_shares", "_waits")
+    __slots__ = ("_builder", "_handlers", "_last", "_obstacles", "_shared", "_shares")
 
     def __init__(self, builder: CommandBuilder, shared: BatcherDependencies, shares: FairShareAccounting | None) -> None:
         self._builder = builder
@@ -83,8 +77,7 @@ class Series:
         self._last: Operation | None = None
         """The latest operation, if it is a message of a series. Its sender and its document need no further check."""
         self._obstacles: list[Collection[Name]] | None = None
-        self._waits: list[Collection[Name]] = NO_ITEMS
-        """The documents that the builder and the clearances have registered. They are fetched again after an `interrupt`."""
+        """See `Clearances.obstacles`. They are fetched again after an `interrupt`."""
 
     def interrupt(self) -> None:
         """Record that an operation takes the general path, which may register documents."""
@@ -182,7 +175,7 @@ class Series:
                     key = None
             if operation.key != key:
                 key = operation.key
-                if not spreads or spare_ms <= 0 or not self._is_ready((space, key), principal, code_hash):
+                if not spreads or spare_ms <= 0 or not self._is_ready(operation, code_hash):
                     return
 
             payload = recognize(payload) or program.check_sent(channel, payload)
@@ -193,18 +186,22 @@ class Series:
             commands.append(LogCommand(_SEND, space, key, channel, payload, principal, session, sequence, acked, code_hash))
             spare_ms -= each_ms
 
-    def _is_ready(self, name: Name, principal: str, code_hash: bytes) -> bool:
-        """Return whether a document is in memory with this code, and nothing has marked or registered it. Raises MustWait."""
+    def _is_ready(self, operation: Operation, code_hash: bytes) -> bool:
+        """Return whether a message's document is in memory with this code, and unimpaired. Raises if the message must wait."""
         builder = self._builder
-        live = builder.cache.documents.get(name)
+        name = (operation.space, operation.key)
+        if name not in builder.cache.documents:
+            return False
+        live = builder.cache.find(operation.space, operation.key)
         if live is None or live.instance is None or live.code_hash != code_hash or is_impaired(live):
             return False
         if live.code_revision != self._shared.programs.compilations.revision:
             return False
 
-        if self._obstacles is None:
-            self._obstacles = builder.obstacles()
-            self._waits = NO_ITEMS if builder.clearances is None else builder.clearances.obstacles()
-        if self._waits and builder.clearances is not None and is_in_any(name, self._waits):
-            builder.clearances.check_obstacles(name, principal)
-        return not (self._obstacles and is_in_any(name, self._obstacles))
+        if (clearances := builder.clearances) is not None:
+            if self._obstacles is None:
+                self._obstacles = clearances.obstacles()
+            if self._obstacles and is_in_any(name, self._obstacles):
+                clearances.check_obstacles(name, operation.principal)
+        builder.check_unblocked(name, _SEND, operation)
+        return True

@@ -97,12 +97,12 @@ class RemotePolicyTask(LeaderTask):
         "_idle",
         "_now_ms",
         "_permits",
+        "_queued",
         "_reconsider",
         "_released",
         "_retry",
         "_table",
         "_untimed",
-        "queued",
         "waiting",
     )
 
@@ -139,7 +139,7 @@ class RemotePolicyTask(LeaderTask):
         """When each permit has its next idle check, earliest first."""
 
         self.waiting = waiting.row(Obstacle.VERDICTS)
-        self.queued: dict[Name, set[str]] = {}
+        self._queued: dict[Name, set[str]] = {}
         """The principals whose operations wait, so that their later commands wait behind them."""
         self._released: set[Name] = set()
         """The documents whose waiting operations the next step retries."""
@@ -160,7 +160,7 @@ class RemotePolicyTask(LeaderTask):
 
     def check_order(self, command: Operation) -> None:
         """Raise Undecided if a command must wait behind an earlier operation of its sender."""
-        if command.principal in self.queued.get((command.space, command.key), ()):
+        if command.principal in self._queued.get((command.space, command.key), ()):
             raise Undecided
 
     def check(self, instance: Instance, operation: Operation) -> Verdicts:
@@ -243,7 +243,7 @@ class RemotePolicyTask(LeaderTask):
 
     def undecided(self, operation: Operation) -> Undecided:
         """Return the error that makes an operation wait. From now on, its sender's commands wait behind it."""
-        self.queued.setdefault((operation.space, operation.key), set()).add(operation.principal)
+        self._queued.setdefault((operation.space, operation.key), set()).add(operation.principal)
         return Undecided()
 
     def wait(self, stream: StreamKey, operation: Operation, *, briefly: bool) -> None:
@@ -252,7 +252,7 @@ class RemotePolicyTask(LeaderTask):
             raise Overloaded("too many operations are waiting for other documents' policies", retry_after_ms=100)
         name = (operation.space, operation.key)
         self.waiting.add(stream, operation)
-        self.queued.setdefault(name, set()).add(operation.principal)
+        self._queued.setdefault(name, set()).add(operation.principal)
         if briefly:
             self._released.add(name)
 
@@ -266,7 +266,7 @@ class RemotePolicyTask(LeaderTask):
 
     def on_concluded(self, commands: list[LogCommand], replies: list[Reply], turn: ReadyBuilder) -> None:
         """Release the operations that waited for a creation."""
-        if self.queued:
+        if self._queued:
             self._released.update((command.space, command.key) for command in commands if command.kind in _CREATES)
 
     # -- permits -------------------------------------------------------------------------------------------------------
@@ -373,7 +373,7 @@ class RemotePolicyTask(LeaderTask):
             released = sorted(self._released)
             self._released.clear()
             for name in released:
-                self.queued.pop(name, None)
+                self._queued.pop(name, None)
             self._retry(self.waiting.release(released))
 
     def _handle(self, permit: _Permit, turn: ReadyBuilder) -> None:
