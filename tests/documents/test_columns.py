@@ -39,7 +39,7 @@ def both_ways(monkeypatch: pytest.MonkeyPatch, observe: Callable[[], Any]) -> An
     """Return an observation, which must be the same if columns are used always and never."""
     observed = []
     for threshold in (1, sys.maxsize):
-        for name, module in list(sys.modules.items()):
+        for name, module in sys.modules.copy().items():
             if name.startswith("cluster.documents."):
                 for constant in vars(module).keys() & {"COLUMN_MIN", "COLUMNAR_BYTES"}:
                     monkeypatch.setattr(module, constant, threshold)

@@ -31,7 +31,7 @@ wasm.engine.interpreter:JavaScript.load truth:awaitable
 """Functions that run only while modules are imported, or below `BundleLoader.load`, which is unpausable."""
 WHOLE = """
 api.document:Document.__init_subclass__ declaration.aggregates:Aggregate.__init_subclass__
-declaration.links:_Arrived._moot_read execution.get_requests:_whole execution.instance:_discard_inputs
+declaration.channels:_decoder_of declaration.links:_Arrived._moot_read execution.get_requests:_whole execution.instance:_discard_inputs
 handlers.alarms:PendingHandlers.__init__
 handlers.alarms:PendingHandlers.reload handlers.messages:message_of
 handlers.refusals:constructor_of local_time.packing:installed_rules local_time.rules:_expand_transitions

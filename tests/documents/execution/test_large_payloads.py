@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from typing import Any
 
 import msgspec
@@ -130,5 +131,6 @@ class Grid(Document):
     def paint(self, ctx: Command, cells: dict[tuple[int, int], int]) -> None:
         pass
 """)
+    gc.collect()  # the finalizers of earlier tests' garbage would fail if they ran at the recursion limit
     with pytest.raises(InvalidPayload):
         program.check_sent("paint", b'{"cells":{"%s":1}}' % (b"[" * 200_000))
