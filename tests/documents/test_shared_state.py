@@ -31,8 +31,8 @@ wasm.engine.interpreter:JavaScript.load truth:awaitable
 """Functions that run only while modules are imported, or below `BundleLoader.load`, which is unpausable."""
 WHOLE = """
 api.document:Document.__init_subclass__ declaration.aggregates:Aggregate.__init_subclass__
-declaration.channels:_decoder_of declaration.links:_Arrived._moot_read execution.get_requests:_whole execution.instance:_discard_inputs
-handlers.alarms:PendingHandlers.__init__
+declaration.channels:_decoder_of declaration.links:_Arrived._moot_read execution.get_requests:_whole
+execution.instance:_discard_inputs handlers.alarms:PendingHandlers.__init__
 handlers.alarms:PendingHandlers.reload handlers.messages:message_of
 handlers.refusals:constructor_of local_time.packing:installed_rules local_time.rules:_expand_transitions
 local_time.zones:_duration refusal:refusal_of sandbox.date_formats:_pattern sandbox.rounded_math:nearest
