@@ -67,6 +67,8 @@ def measure_share(hook_ms: float, beside: Kind | None) -> float:
     cluster = StepCluster(1, BundleLoader(), hook_ms / HOOK_STEPS)
     with cluster.metered():
         clients = _start_backlog(cluster, "query")
+        if beside is not None:
+            _request(cluster, clients, beside, _ARM(1)[0].key)  # until then, the node is idle and its batches are larger
         before = _count_upgrades(clients)
         while _count_upgrades(clients) < DOCUMENTS:
             if beside is not None and _request(cluster, clients, beside, _ARM(1)[0].key) > OVERTAKEN_MAX:

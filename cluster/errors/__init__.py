@@ -107,6 +107,7 @@ class Unavailable(RetryableError):
 
     If the request was already in flight, `applied` is unknown.
     deadline: `exceeded` if the caller's deadline expired, in which case the gRPC status is DEADLINE_EXCEEDED.
+    log_version: the version that the leader writes, if the request needs a later one.
     """
 
     def __init__(self, message: str = "", *, applied: Applied = Applied.NO, retry_after_ms: int = 0, **details: object) -> None:

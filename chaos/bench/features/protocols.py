@@ -130,7 +130,8 @@ class Etcd(Interface):
     async def watch(self, _space: str, key: str) -> None:
         """WatchRequest: create_request = 1 (key = 1, start_revision = 3). It starts with the key's first value."""
         request = etcd.encode_field(1, etcd.encode_field(1, key.encode()) + b"\x18\x01")
-        self._events: Any = self._channel.stream_stream(f"/{etcd.WATCH}", bytes, etcd.decode)(iter([request]), **_CALL)
+        call: Any = self._channel.stream_stream(f"/{etcd.WATCH}", bytes, etcd.decode)
+        self._events = call(iter([request]), **_CALL)
         self._streams.callback(self._events.cancel)
         next(self._events)  # the confirmation
 

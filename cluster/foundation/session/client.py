@@ -615,7 +615,7 @@ class ClientSession:
         if waiting:
             oldest = sent[0].sequence if sent else document.next_sequence
             allowed = oldest + self._settings.window - document.next_sequence
-            free = room - len(self._in_flight)
+            free = max(0, room - len(self._in_flight))
             for _ in range(min(len(waiting), allowed, free)):
                 pending = waiting.popleft()
                 pending.sequence = document.next_sequence

@@ -337,7 +337,7 @@ def test_a_watch_whose_delta_was_lost_resumes_from_its_position(monkeypatch: pyt
     answer = leader.core._outbox._answer
     sender = world.client(leader.name)
     with monkeypatch.context() as losing:
-        losing.setattr(leader.core._outbox, "_answer", lambda stream, deltas, *rest: answer(stream, [], *rest))
+        losing.setattr(leader.core._outbox, "_answer", lambda deltas, *rest: answer({stream: [] for stream in deltas}, *rest))
         assert sender.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
         world.run(50)
     assert sender.insist(Kind.SEND, "a", "add", {"amount": 2}).failure is None

@@ -144,7 +144,7 @@ def test_a_restore_allows_exactly_what_was_allowed_ever_since(seed):
 def erased_among(world, keys):
     """Return the keys that an import would recreate only with consent."""
     client = world.client()
-    requests = [client.operation(Kind.EXPORT, key) for key in keys]
+    requests = [client.operation(Kind.EXPORT, key, payload=b"") for key in keys]
     for each in requests:
         each.wants_status = 1
     client.submit_all(*requests)

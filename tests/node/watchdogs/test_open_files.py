@@ -42,7 +42,8 @@ def test_what_cannot_be_measured_is_unknown(tmp_path: Path, monkeypatch: pytest.
 
     monkeypatch.setattr(shutil, "disk_usage", refuse)
     monkeypatch.setattr(psutil, "virtual_memory", refuse)
-    monkeypatch.setattr(psutil, "Process", refuse)
+    for measurement in ("memory_info", "num_fds"):
+        monkeypatch.setattr(psutil.Process, measurement, refuse)
     assert measure(str(tmp_path)) == ResourceUsage(None, None, None, None)
 
 

@@ -6,13 +6,15 @@ import hashlib
 import json
 import random
 from importlib.resources import files
+from weakref import WeakSet
 
 import pytest
+
+from cluster.documents.wasm.engine import instance_cache
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.meter import Exhausted
-from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.core_module import SLOTS
 from cluster.documents.wasm.engine.engine import compile_module, load_native, native_name
 from cluster.documents.wasm.engine.instance_cache import KEPT_MAX
@@ -46,7 +48,8 @@ def fresh(guest: JavaScript, request: bytes, read: ReadState = nothing, fuel: in
 
 
 @pytest.mark.slow
-def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes() -> None:
+def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(instance_cache, "_keeping", WeakSet())  # the instances of earlier tests may fill the cache
     here, there, draw = program(WORK), program(WORK), random.Random(3)
     kept_calls = 0
     for _ in range(400):
