@@ -29,6 +29,7 @@ observe()
 SERVER = ["grpc", "cryptography", "rocksdict", "cluster.router.server", "cluster.node.node", "cluster.shard.replica"]
 RUNTIME = [*SERVER, "cluster.replay", "cluster.shard.apply", "cluster.documents.execution", "cluster.documents.deploy.loader"]
 CALLER = [*RUNTIME, "cluster.documents.sandbox", "psutil", "cluster.foundation.config"]
+COMMAND_PARTS = ["cluster.cli.output", "cluster.cli.doc.commands", "cluster.foundation.config"]
 
 
 def observed(program: str, *arguments: str) -> dict:
@@ -41,11 +42,15 @@ def observed(program: str, *arguments: str) -> dict:
     ("lines", "needed", "needless"),
     [
         (["--version"], "cluster.cli.app", ["rich", "asyncio", "cluster.errors"]),
-        (["--help"], "rich", ["asyncio", "psutil", "cluster.client", "cluster.documents", "cluster.cli.output"]),
+        (["--help"], "rich", ["asyncio", "psutil", "cluster.client", "cluster.documents", *COMMAND_PARTS]),
         (["doc read a/b --address nowhere"], "cluster.cli.doc.commands", CALLER),
         (["status --address nowhere", "space find", "space export"], "cluster.cli.space.exporting", RUNTIME),
         (["space import", "deploy missing --address nowhere"], "cluster.simulate.project", SERVER),
-        (["node start --node-id n1"], "cluster.cli.node.start", ["cluster.client", "cluster.replay"]),
+        (
+            ["node start --node-id n1"],
+            "cluster.cli.node.start",
+            ["cluster.client", "cluster.replay", "cluster.cli.status.report"],
+        ),
     ],
     ids=["version", "help", "doc", "reading", "deploying", "node"],
 )

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chaos.bench.load import PAYLOAD_BYTES, payload
 from chaos.bench.measuring import percentile
 from chaos.bench.send import WORKLOADS
 from cluster.foundation.command_errors import Exit
@@ -194,6 +195,12 @@ def test_percentile_is_the_nearest_rank(values: list[float], percent: float) -> 
     assert found in ascending
     assert sum(value <= found for value in ascending) >= len(ascending) * percent / 100
     assert sum(value < found for value in ascending) < max(1.0, len(ascending) * percent / 100)
+
+
+def test_each_payload_is_new_and_has_100_bytes() -> None:
+    payloads = {payload() for _ in range(1000)}
+    assert len(payloads) == 1000
+    assert set(map(len, payloads)) == {PAYLOAD_BYTES} == {100}
 
 
 @pytest.mark.parametrize("levels", ["", "0", "1,", "-5"])
