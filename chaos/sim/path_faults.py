@@ -57,7 +57,7 @@ class PathFaults(FinalPhase):
         self._deploy(SOURCE)
         self._ask(Kind.CREATE, KEY, b"{}")
         for episode in (self._slow_down, self._forget_connections, self._drop_large_packets):
-            self._await(lambda: paths.list_blocked(self._gateways()) if self._leaders() else ["the shard has no leader"])
+            self._await(self._list_obstacles)
             episode(self._leaders()[0])
         self._await(lambda: paths.list_blocked(self._gateways()))
 
@@ -136,6 +136,15 @@ class PathFaults(FinalPhase):
         world.marks["large_packets_dropped"] += 1
 
     # -- helpers -----------------------------------------------------------------------------------------------------
+
+    def _list_obstacles(self) -> list[str]:
+        """Describe what an episode must wait for. A leader without connections would send nothing that could be lost."""
+        leaders = self._leaders()
+        if not leaders:
+            return ["the shard has no leader"]
+        links = [link for link in self._links_from(leaders[0]) if link.receiver in self._world.nodes]
+        dialing = [f"{link.sender} is not connected to {link.receiver}" for link in links if link.wanted and not link.up]
+        return dialing + paths.list_blocked(self._gateways())
 
     def _gateways(self) -> list[SimulatedNode]:
         return [*self._world.running(), *[router for router in self._world.routers.current.values() if router.up]]

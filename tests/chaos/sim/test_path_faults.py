@@ -7,6 +7,7 @@ import pytest
 from chaos.mutants.runner import MUTANTS
 from chaos.sim import connections
 from chaos.sim.bottleneck import Bottleneck
+from chaos.sim.path_faults import PathFaults
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from tests.chaos.sim.scenarios import SMALL, failing
@@ -23,6 +24,21 @@ def test_writes_resume_after_links_fail_without_closing(routers):
     outcome = run(scenario(1, routers))
     assert not outcome.violation
     assert [outcome.marks[mark] for mark in ("paths_slowed", "connections_forgotten", "large_packets_dropped")] == [1, 1, 1]
+
+
+def test_an_episode_waits_for_the_connections_that_the_last_one_broke(monkeypatch):
+    def break_connections(phase, leader):
+        for link in phase._links_from(leader):
+            phase._world.network.break_off(link)
+
+    def note_connections(phase, leader):
+        connected.extend(link.up for link in phase._links_from(leader))
+
+    connected = []
+    monkeypatch.setattr(PathFaults, "_slow_down", break_connections)
+    monkeypatch.setattr(PathFaults, "_forget_connections", note_connections)
+    assert not run(scenario(1)).violation
+    assert connected == [True, True]
 
 
 @pytest.mark.extended
