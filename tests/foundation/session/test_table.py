@@ -218,7 +218,7 @@ def test_the_numbers_of_gateways_run_once_in_any_order(seed: int, monkeypatch: p
     source = random.Random(seed)
     is_roomy = seed % 2
     if not is_roomy:
-        monkeypatch.setattr(tables, "SPENT_MAX", 3)
+        monkeypatch.setattr(tables, "SPENT_MAX", 2 * KEYS)
     table = SessionTable()
     ran = set()
     acked = dict.fromkeys(map(gateway, range(KEYS if is_roomy else KEYS + 2)), 0)
@@ -236,6 +236,8 @@ def test_the_numbers_of_gateways_run_once_in_any_order(seed: int, monkeypatch: p
         else:
             assert decision in (SessionDecision.REPEAT, SessionDecision.FORGOTTEN)
             assert (who, number) in ran
+        if gateways := table.to_stored().gateways:
+            assert sum(len(each.spent) for each in gateways.sessions) <= tables.SPENT_MAX
         if source.random() < 0.02:
             table.forget_answers()
         if source.random() < 0.1:
@@ -245,7 +247,7 @@ def test_the_numbers_of_gateways_run_once_in_any_order(seed: int, monkeypatch: p
 
 @pytest.mark.parametrize("seed", range(40))
 def test_the_table_is_the_same_however_a_series_is_divided(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tables, "SPENT_MAX", 5)
+    monkeypatch.setattr(tables, "SPENT_MAX", 3 * KEYS)
     source = random.Random(seed)
     singly, together = SessionTable(), SessionTable()
     last = dict.fromkeys([*map(session, range(3)), *map(gateway, range(KEYS + 1)), b""], 0)
