@@ -1171,6 +1171,7 @@ class WorkOpen(_message.Message):
     TAKE_FIELD_NUMBER: _builtins.int
     LEASE_MS_FIELD_NUMBER: _builtins.int
     UNDOES_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space whose asks the worker handles."""
     take: _builtins.int
@@ -1185,6 +1186,10 @@ class WorkOpen(_message.Message):
     an undo ask is `undo:` followed by the ID of the original ask. The request of an undo ask is `{"request": ..., "value":
     ...}`, with the original request and the discarded answer. Any answer closes an undo ask.
     """
+    key: _builtins.str
+    """If set, the worker receives only the asks of the document with this key, as a device does. Such a stream costs nothing on the
+    other shards. The document need not exist yet.
+    """
     def __init__(
         self,
         *,
@@ -1192,10 +1197,11 @@ class WorkOpen(_message.Message):
         take: _builtins.int = ...,
         lease_ms: _builtins.int = ...,
         undoes: _builtins.bool = ...,
+        key: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_ms", b"lease_ms", "space", b"space", "take", b"take", "undoes", b"undoes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "lease_ms", b"lease_ms", "space", b"space", "take", b"take", "undoes", b"undoes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
