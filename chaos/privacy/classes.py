@@ -321,6 +321,16 @@ def _event_with_a_wrong_policy(policy: str, *, members: str = "", before: str = 
 
 _CHANGED: Final = "class Changed(Event):\n    note: Note\n"
 _EXPORT: Final = "@read.export({to})\ndef exported(self) -> Note:\n    return self.copied()"
+_INQUIRE: Final = f"""def inquire(self, ctx: Command) -> None:
+    note: Note = self.copied()
+    viewer = Principal.parse("{VIEWER}")
+    ctx.ask(self.owner, note, then=self.heard, within=timedelta(days=1), disclose=True)
+    if {{informs}}:
+        ctx.ask(viewer, note, then=self.heard, within=timedelta(days=1))
+
+@on.answer
+def heard(self, ctx: Command, word: Maybe[str]) -> None:
+    pass"""
 EXITS: Final = {
     "read": LeakPath("view"),
     "history": LeakPath("history", lambda subject: subject.seen_by(VIEWER)),
@@ -346,6 +356,13 @@ EXITS: Final = {
         "@on.identify\ndef identified(self, ctx: Command, user: Identity) -> None:\n"
         "    if not user.email:\n        raise Declined(self.copied(), str(self.copied()))",
         before="from moot import Identity\n",
+    ),
+    "ask": LeakPath(
+        "asks",
+        lambda subject: subject.visitor(VIEWER).asks(),
+        _INQUIRE,
+        before="from moot import Maybe\n",
+        after="self.inquire(ctx)",
     ),
     "http": LeakPath(
         "HTTP response",

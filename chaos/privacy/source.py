@@ -186,6 +186,7 @@ class _Writer:
             "allow": "allow=may_see" * inside,
             "to": "to=may_see" * guarded,
             "to_self": "to=self.may_see" * inside,
+            "informs": "self.may_see(viewer)" if guarded else "True",
             "presence": "field.visible(may_see)" if inside else "field.public()",
             "asks": f'who == "{OWNER}"' if guarded else "True",
         }
