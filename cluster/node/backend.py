@@ -142,6 +142,10 @@ class NodeBackend:
     def parts(self) -> list[int]:
         return [shard.shard for shard in self._loop.core.routing.map.shards if shard.shard != SYSTEM_SHARD]
 
+    @property
+    def protocol(self) -> int:
+        return self._loop.core.metadata.current.protocol
+
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
         if node:
             return await self._admin.call_at(node, method, request, principal)

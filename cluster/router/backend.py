@@ -39,7 +39,10 @@ class Stream(Protocol):
         ...
 
     def submit_to(self, part: int, operation: Operation) -> None:
-        """Submit an operation that addresses all documents in one of the backend's shards (`Backend.parts`)."""
+        """Submit an operation that addresses all documents in one of the backend's shards (`Backend.parts`).
+
+        A worker's request with a key goes to the current shard of that document, whatever `part` is.
+        """
         ...
 
     def grant(self, watch: int, credit_bytes: int) -> None:
@@ -65,6 +68,11 @@ class Backend(Protocol):
     @property
     def parts(self) -> Sequence[int]:
         """The current shards. Finding all asks of a space requires a query to each of them."""
+        ...
+
+    @property
+    def protocol(self) -> int:
+        """The peer version that the cluster requires, which every leader therefore understands."""
         ...
 
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:

@@ -199,6 +199,8 @@ class RequestTracker:
         replica = self._replica
         if operation.space in replica.services.metadata.deleted:
             refuse(stream, operation, space_deleted(operation.space), turn)
+        elif operation.key and not replica.cache.owns(operation.space, operation.key):
+            refuse(stream, operation, replica.cache.moved_away("the document"), turn)
         elif (refusal := replica.proposer.refusal()) is None:
             replica.leader_tasks.get(Asks).run(stream, operation, time_ms, turn, replica.cache.begin_slice(orders))
         else:
@@ -219,6 +221,8 @@ class RequestTracker:
     def close_stream(self, stream: StreamKey, *, lost: bool = False) -> None:
         """End the open and pending watches of a closed client stream. `lost` means that the stream may reconnect."""
         self._replica.read_server.close_stream(stream, lost=lost)
+        if (asks := self._replica.leader_tasks.find(Asks)) is not None:
+            asks.close_stream(stream)
         if self._arrived and not lost:
             if not self._ended:
                 self._ended = {}

@@ -71,6 +71,10 @@ class _Node(SimulatedNode):
     def parts(self):
         return [each.shard for each in self.core.routing.map.shards if each.shard != SYSTEM_SHARD]
 
+    @property
+    def protocol(self):
+        return self.core.metadata.current.protocol
+
     async def admin(self, method, request, principal, node=""):
         return await self._admin.service.call(method, request, principal)
 

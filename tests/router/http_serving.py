@@ -84,6 +84,10 @@ class MemoryBackend:
     def parts(self) -> list[int]:
         return []
 
+    @property
+    def protocol(self) -> int:
+        return self.node.core.metadata.current.protocol
+
     async def admin(self, method: str, request: dict[str, Any], principal: str) -> dict[str, Any]:
         raise AssertionError("nothing here administrates")
 

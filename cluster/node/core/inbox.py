@@ -593,8 +593,8 @@ def check_forwarded(operation: Operation, shard: int, routing: RoutingTable) -> 
     if max(operation.sequence, operation.acked_through, operation.epoch, operation.index) > NUMBER_MAX:
         raise InvalidRequest(f"numeric fields of an operation must be at most {NUMBER_MAX}")
 
-    if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL, Kind.WORK) or (
-        operation.kind == Kind.EXPORT and not operation.key
+    if operation.kind in (Kind.LIST, Kind.QUERY, Kind.CONTROL) or (
+        operation.kind in (Kind.EXPORT, Kind.WORK) and not operation.key
     ):
         return  # these address a whole shard, not a document
     check_key(operation.key)

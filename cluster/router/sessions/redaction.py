@@ -79,6 +79,11 @@ class RedactingBackend:
         """The shards of the wrapped backend."""
         return self._backend.parts
 
+    @property
+    def protocol(self) -> int:
+        """The peer version of the wrapped backend."""
+        return self._backend.protocol
+
     async def admin(self, method: str, request: dict[str, Any], principal: str, node: str = "") -> dict[str, Any]:
         """Forward an admin call. Admin calls are authorized and audited separately."""
         return await self._backend.admin(method, request, principal, node)

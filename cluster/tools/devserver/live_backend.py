@@ -37,6 +37,11 @@ class DevelopmentBackend:
         """See `cluster.router.backend.Backend`."""
         return [each.shard for each in self.node.simulated.core.routing.map.shards if each.shard != SYSTEM_SHARD]
 
+    @property
+    def protocol(self) -> int:
+        """See `cluster.router.backend.Backend`."""
+        return self.node.simulated.core.metadata.current.protocol
+
     def open(self, deliver: Deliver, principal: str = "") -> DevelopmentStream:
         """See `cluster.router.backend.Backend`."""
         return DevelopmentStream(self, self.node.simulated, deliver)

@@ -241,7 +241,7 @@ def test_the_lease_of_a_closed_ask_or_a_deleted_document_is_not_stored():
     assert not leases.give_back(A, "4", ONE, closed=False)
 
     del pending.open["1"]
-    assert (leases.expire(9), leases.expire(10)) == ([], [(A, MAILER)])
+    assert (leases.expire(9), leases.expire(10)) == ([], [(A, "1", MAILER)])
     assert (leases.next(A, pending, MAILER), leases.count) == (None, 2)
     assert [lease.until_ms for _, lease in leases.active_leases(20)] == [30]
 
