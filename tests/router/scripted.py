@@ -10,6 +10,7 @@ from google.rpc import error_details_pb2, status_pb2
 
 from cluster.errors import ClusterError
 from cluster.foundation.http2.headers import CREDENTIALS
+from cluster.node.transport.peer_wire import PROTOCOL_VERSION_MAX
 from cluster.router.auth.identity import InsecureHeader
 from cluster.router.limits import Limits
 from cluster.router.port_state import PortState
@@ -53,7 +54,7 @@ def read_audit_log(caplog):
 class Backend:
     """A node that records what it is sent, and responds only when the test tells it to."""
 
-    parts, ready = (1, 2), True
+    parts, ready, protocol = (1, 2), True, PROTOCOL_VERSION_MAX
 
     def __init__(self):
         self.streams, self.seen, self.orders, self.grants, self.parents = [], [], [], [], {}
