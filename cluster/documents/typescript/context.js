@@ -55,7 +55,8 @@ export function contextOf(names) {
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
     ask(of, request, then, within, options) {
       const { disclose } = checked("ctx.ask", options) ?? {};
-      tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within), disclose });
+      const json = then?.request ? then.request.write(request) : jsonOf(request);
+      tell({ do: "ask", of, request: json, then: nameOf(then, "answer"), within: milliseconds(within), disclose });
     },
     send(message, to, args, options = {}) {
       const { then, within, onMissing } = checked("ctx.send", options);

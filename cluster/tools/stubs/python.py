@@ -26,7 +26,7 @@ from cluster.tools.stubs.names import (
     view_members,
     window_members,
 )
-from cluster.tools.stubs.records import Records
+from cluster.tools.stubs.records import Records, used_part
 
 FORMATS: Final = {name: each for each, kind in SCALARS.items() if (name := kind.json_schema({}).get("format"))}
 """The Python class for each `format` in a schema."""
@@ -85,7 +85,7 @@ _NOT_IN_SOURCE: Final = re.compile(r"[\0-\x08\x0e-\x1b\x7f\ud800-\udfff]")
 
 def python_stub(schema: Schema, space: str, *, blocking: bool = False) -> str:
     """Generate the client module for a space. With `blocking`, the module uses the synchronous client, `moot.sync`."""
-    return _Writer(schema, space, blocking).text()
+    return _Writer(used_part(schema), space, blocking).text()
 
 
 class _Writer:

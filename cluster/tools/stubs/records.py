@@ -82,6 +82,16 @@ class Records:
         return _closure(names, {name: {user for user, used in inside.items() if name in used} for name in inside})
 
 
+def used_part(schema: Schema) -> Schema:
+    """Return a schema without its requests and queries, and without the definitions that only they use.
+
+    Generated clients have no types for those, so they must neither take a name nor count as repeated tuples.
+    """
+    kept = {key: part for key, part in schema.items() if key not in ("requests", "queries", "$defs")}
+    used = _closure(_named_in(kept), {name: _named_in(each) for name, each in schema["$defs"].items()})
+    return kept | {"$defs": {name: each for name, each in schema["$defs"].items() if name in used}}
+
+
 def _closure(names: Iterable[str], following: Mapping[str, Collection[str]]) -> set[str]:
     found: set[str] = set()
     pending = list(names)

@@ -21,7 +21,7 @@ from cluster.tools.stubs.names import (
     view_members,
     window_members,
 )
-from cluster.tools.stubs.records import Records
+from cluster.tools.stubs.records import Records, used_part
 
 OWN: Final = ("Int", "BlobReference", "NewBlob", "UploadedBlob", "Transport")
 """The names that a generated module defines for its own use."""
@@ -79,7 +79,7 @@ READ_WITH_ARGUMENTS: Final = "  /** args: the arguments for views and windows. *
 
 def typescript_stub(schema: Schema, space: str) -> str:
     """Generate the client module for a space."""
-    return _Writer(schema, space).text()
+    return _Writer(used_part(schema), space).text()
 
 
 class _Writer:

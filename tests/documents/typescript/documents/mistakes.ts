@@ -82,6 +82,17 @@ export const bid = auction.message({
 
 export const told = auction.answer({ value: int, run() {} });
 export const heard = auction.answer({ value: str, run() {} });
+export const charged = auction.answer({
+  request: Bid,
+  value: bool,
+  run(_doc, ctx) {
+    ctx.ask("payments@acme", { bidder: ctx.sender, cents: 5 }, charged, minutes(1));
+    ctx.ask("payments@acme", "anything", heard, minutes(1));
+    // @ts-expect-error: the request lacks a field of the declared record
+    ctx.ask("payments@acme", { cents: 5 }, charged, minutes(1));
+    ctx.cancel(charged);
+  },
+});
 // @ts-expect-error: it answers something, and does not say so
 export const answers = auction.message({ run: () => 5 });
 // @ts-expect-error: it answers something else than it says
