@@ -34,6 +34,7 @@ from cluster.client import (
     Consistency,
     Counted,
     FeedChange,
+    FeedPage,
     ForkedProcess,
     Found,
     HandshakeFailed,
@@ -380,7 +381,7 @@ class Client(BlockingClient[asynchronous.Client]):
 
     def feed(self, space: str, aggregate: str, *, after: str = "") -> Iterator[FeedChange]:
         """Stream the values that the documents of a space export to an aggregate: first each document's current value, then its
-        updates. The stream never ends.
+        updates. The stream never ends; `feed_pages` says when it has caught up.
 
         after: the `after` cursor of the last change that was processed, to resume from there.
 
@@ -389,6 +390,14 @@ class Client(BlockingClient[asynchronous.Client]):
         Raises ClusterError if an error is not retryable.
         """
         return self._iterate(self._inner.feed(space, aggregate, after=after))
+
+    def feed_pages(self, space: str, aggregate: str, *, after: str = "") -> Iterator[FeedPage]:
+        """Stream the changes of `feed` in pages, each of which says whether the feed has caught up.
+
+        Pages keep arriving while nothing changes. To read a feed once, stop after the first page with `caught_up`, and save its
+        `after` for the next run.
+        """
+        return self._iterate(self._inner.feed_pages(space, aggregate, after=after))
 
     def admin(self, method: str, **fields: Any) -> Message:
         """Call an AdminService method, passing the request's fields as keyword arguments. Raises ClusterError.
@@ -854,6 +863,7 @@ __all__ = [
     "Counted",
     "Document",
     "FeedChange",
+    "FeedPage",
     "ForkedProcess",
     "Found",
     "Handle",

@@ -120,6 +120,11 @@ class Aggregates(WorkloadChecker):
         """Record the acknowledged writes that the result of a new query must reflect."""
         if call.kind is not Kind.QUERY or call.name[0] != SPACE:
             return
+        self._floors[call.number] = self.acknowledged()
+        self._divided[call.number] = self.world.marks["shards_divided"]
+
+    def acknowledged(self) -> dict[str, int]:
+        """Return the highest acknowledged number of each document that no client has tried to delete."""
         calls = [other for other in self.world.history.calls if other.name[0] == SPACE]
         doubtful = {other.name for other in calls if other.kind is Kind.DELETE}
         floors: dict[str, int] = {}
@@ -127,8 +132,7 @@ class Aggregates(WorkloadChecker):
             if other.kind is Kind.SEND and other.ok and other.name not in doubtful:
                 number = msgspec.json.decode(other.payload)["number"]
                 floors[other.name[1]] = max(floors.get(other.name[1], 0), number)
-        self._floors[call.number] = floors
-        self._divided[call.number] = self.world.marks["shards_divided"]
+        return floors
 
     def answered(self, call: Call) -> None:
         if call.kind is not Kind.QUERY or call.name[0] != SPACE or call.payload or not call.ok:

@@ -1,7 +1,8 @@
 """A client that consumes the feed of an aggregate throughout a run, and maintains a copy of all documents' exports.
 
 It occasionally resumes from an earlier copy and its token, as if it had restarted. It must never receive an older value after a
-newer one, and its copy must match the documents once the cluster has converged.
+newer one, and its copy must match the documents once the cluster has converged. Whenever the feed has caught up, the copy must
+have every write that was acknowledged before that pass over the shards began.
 """
 
 from __future__ import annotations
@@ -48,6 +49,9 @@ class FeedConsumer(Observer):
         self._newest: dict[str, int] = {}
         """The last number received for each document."""
         self._rests = False
+        self._due: dict[str, int] = {}
+        """The numbers that were acknowledged before the current pass began. Empty if it was resumed from a saved token."""
+        self._begins_pass = True
 
     def begin(self) -> None:
         self.world.after(PAUSE_MS, "call", self._ask)
@@ -66,6 +70,9 @@ class FeedConsumer(Observer):
         if self._rests:
             self.world.after(PAUSE_MS, "call", self._ask)
             return
+        if self._begins_pass:
+            self._due = self.world.aggregates.acknowledged()
+            self._begins_pass = False
         payload = msgspec.json.encode(self._after)
         operation = Operation(0, Kind.QUERY, aggregates.SPACE, "", _WHO, aggregates.AGGREGATE, payload)
         UnaryCall(self.world, self._source, operation, self._answered).start()
@@ -84,12 +91,27 @@ class FeedConsumer(Observer):
         for change in page["changes"]:
             self._on_change(change["document"], change["value"]["number"] if change["value"] else 0)
         self._after = page["after"]
+        if not page["more"]:
+            self._check_caught_up()
+            self._begins_pass = True
         chance = self._source.random()
         if chance < SAVED_SHARE:
             self._saved = (self._after, dict(self._copy))
         elif chance < 2 * SAVED_SHARE:
             self._after, self._copy = self._saved[0], dict(self._saved[1])
+            self._due = {}
+            self._begins_pass = False
         self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
+
+    def _check_caught_up(self) -> None:
+        for key, due in self._due.items():
+            number = self._copy.get(key, 0)
+            if number < due and not self._may_lack(key, number):
+                raise Violation("feeds", f"a feed has caught up with {number} for {key}, which had {due} before the pass")
+
+    def _may_lack(self, key: str, number: int) -> bool:
+        """Whether a document may have a lower number than before, because it is omitted or was deleted."""
+        return (not number and self.world.aggregates.may_omit) or self._deleted(key)
 
     @property
     def _may_have_missed_erasure(self) -> bool:
@@ -103,8 +125,7 @@ class FeedConsumer(Observer):
 
     def _on_change(self, key: str, number: int) -> None:
         """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""
-        omitted = not number and self.world.aggregates.may_omit
-        if number < self._newest.get(key, 0) and not omitted and not self._deleted(key):
+        if number < self._newest.get(key, 0) and not self._may_lack(key, number):
             raise Violation(
                 "feeds", f"a feed went backwards: its consumer received {number} for {key} after {self._newest[key]}"
             )

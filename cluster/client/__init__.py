@@ -39,7 +39,7 @@ from cluster.documents.refusal import Refusal
 from cluster.documents.state.values.blob import Blob, BlobReference
 from cluster.documents.words import words
 from cluster.foundation.session.client_events import Settings
-from cluster.foundation.session.operations import Consistency, Counted, FeedChange, Found
+from cluster.foundation.session.operations import Consistency, Counted, FeedChange, FeedPage, Found
 
 __all__ = [
     "Answer",
@@ -54,6 +54,7 @@ __all__ = [
     "Counted",
     "Document",
     "FeedChange",
+    "FeedPage",
     "ForkedProcess",
     "Found",
     "Handle",

@@ -57,6 +57,7 @@ from cluster.client import (
     Consistency,
     Counted,
     FeedChange,
+    FeedPage,
     ForkedProcess,
     Found,
     HandshakeFailed,

@@ -1,8 +1,9 @@
-"""Tests the cursors with which a client resumes a feed."""
+"""Tests the cursors with which a client resumes a feed, and when it has caught up."""
 
 from contextlib import aclosing
 
 import msgspec
+import pytest
 
 from cluster.client import connect
 from cluster.v1 import documents_pb2 as wire
@@ -23,3 +24,18 @@ async def test_only_the_last_change_of_a_page_advances_the_cursor(monkeypatch):
         async with aclosing(client.feed("text", "all", after="start")) as feed:
             cursors = [(await anext(feed)).after for _ in "abcde"]
     assert cursors == ["start", "start", "middle", "middle", "end"]
+
+
+@pytest.mark.parametrize(("after", "expected"), [("", [False, True, False, True]), ("saved", [False, False, False, True])])
+async def test_a_feed_has_caught_up_after_a_pass_that_it_began_itself(monkeypatch, after, expected):
+    more = iter([True, False, True, False])
+
+    async def call(client, service, method, request, response, **options):
+        return wire.FeedResponse(changes=b"[]", after=f"{request.after}+", more=next(more))
+
+    async with gateways() as cluster, connect(cluster.addresses[0], principal="ann@acme") as client:
+        monkeypatch.setattr(type(client), "call", call)
+        async with aclosing(client.feed_pages("text", "all", after=after)) as feed:
+            pages = [await anext(feed) for _ in expected]
+    assert [page.caught_up for page in pages] == expected
+    assert pages[-1].after == f"{after}++++"

@@ -18,6 +18,7 @@ def feed(
     aggregate: Annotated[str, typer.Argument(help="Class name of the aggregate.", metavar="AGGREGATE")],
     after: Annotated[str, typer.Option("--after", help="Resume token from an earlier feed.", metavar="TOKEN")] = "",
     count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
+    once: Annotated[bool, typer.Option("--once", help="Exit when the feed has caught up.")] = False,
     who: AsPrincipal = "",
     as_json: Annotated[bool, typer.Option("--json", help="Also print errors as JSON.")] = False,
 ) -> None:
@@ -28,8 +29,11 @@ def feed(
     exports a value. Some lines have an "after" token: pass the last one to --after to resume, which may repeat some changes.
     The feed reconnects when nodes restart.
 
-    Exit codes: 0 --count was reached. 3 no node is reachable. 4 no such aggregate, its gate denied access, or the token belongs
-    to another aggregate. 130 interrupted.
+    With --once, the command exits when it has printed every change that was acknowledged before it started. Its last line has
+    no document, but "caught_up" and the "after" token for the next run.
+
+    Exit codes: 0 the feed has caught up (--once), or --count was reached. 3 no node is reachable. 4 no such aggregate, its gate
+    denied access, or the token belongs to another aggregate. 130 interrupted.
 
     Example: moot space feed games Leaderboard
     """
@@ -39,12 +43,16 @@ def feed(
         printed = 0
         last = after
         async with cluster.client(who) as client:
-            async for change in client.feed(name, aggregate, after=after):
-                line = {"document": change.document, "value": change.value}
-                print_line(line if change.after == last else {**line, "after": change.after})
-                last = change.after
-                printed += 1
-                if printed == count:
+            async for page in client.feed_pages(name, aggregate, after=after):
+                for change in page.changes:
+                    line = {"document": change.document, "value": change.value}
+                    print_line(line if change.after == last else {**line, "after": change.after})
+                    last = change.after
+                    printed += 1
+                    if printed == count:
+                        return
+                if once and page.caught_up:
+                    print_line({"caught_up": True, "after": page.after})
                     return
 
     run(follow())

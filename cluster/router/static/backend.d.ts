@@ -25,6 +25,27 @@ export function feed<V = any>(
   options?: { after?: string; signal?: AbortSignal },
 ): AsyncGenerator<FeedChange<V>, void>;
 
+/** A batch of changes in a feed, which may be empty. */
+export interface FeedPage<V = any> {
+  /** The changes, as `feed` yields them. */
+  readonly changes: FeedChange<V>[];
+  /** The token from which to resume once this page has been processed. */
+  readonly after: string;
+  /** Whether the feed has delivered every change that was acknowledged before it was opened, and before its previous such page. */
+  readonly caughtUp: boolean;
+}
+
+/**
+ * Yields the changes of `feed` in pages, which keep arriving while nothing changes. To read a feed once, stop after the first page
+ * with `caughtUp`, and save its `after` for the next run.
+ */
+export function feedPages<V = any>(
+  client: Client,
+  space: string,
+  aggregate: string,
+  options?: { after?: string; signal?: AbortSignal },
+): AsyncGenerator<FeedPage<V>, void>;
+
 /** The token that `createToken` issues. */
 export interface TokenRequest {
   /** The user whom the token identifies, such as "17@acme". */

@@ -12,10 +12,20 @@ function checkStrings(values) {
   }
 }
 
-export async function* feed(client, space, aggregate, { after = "", signal, ...others } = {}) {
+export async function* feed(client, space, aggregate, options = {}) {
+  for await (const { changes } of feedPages(client, space, aggregate, options)) {
+    for (const change of changes) {
+      if (options.signal?.aborted) return;
+      yield change;
+    }
+  }
+}
+
+export async function* feedPages(client, space, aggregate, { after = "", signal, ...others } = {}) {
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`feed has no option \`${unknown}\`: it has after and signal`);
   checkStrings({ space, aggregate, after });
+  let isWholePass = !after; // a saved token may be from the middle of a pass over the shards
   for (;;) {
     let page;
     try {
@@ -26,13 +36,13 @@ export async function* feed(client, space, aggregate, { after = "", signal, ...o
       if (error.retryable) continue;
       throw error;
     }
-    const changes = JSON.parse(page.text(1)), next = page.text(2);
-    for (const change of changes) {
-      if (signal?.aborted) return;
-      yield { ...change, after: change === changes.at(-1) ? next : after }; // `next` would skip the rest of the page
-    }
+    const rows = JSON.parse(page.text(1)), next = page.text(2), more = page.integer(3);
+    const changes = rows.map((row) => ({ ...row, after: row === rows.at(-1) ? next : after })); // `next` would skip the rest of the page
+    const caughtUp = isWholePass && !more;
+    yield { changes, after: next, caughtUp };
     after = next;
-    if (!page.integer(3)) await sleep(POLL_MS);
+    isWholePass ||= !more;
+    if (caughtUp) await sleep(POLL_MS);
   }
 }
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.client import FeedChange, FeedPage
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.foundation.command_errors import Exit
 from cluster.foundation.session.operations import Counted, Found
@@ -68,11 +69,21 @@ def test_found_documents_have_a_column_for_each_field(cluster):
     ]
 
 
-def test_a_feed_prints_each_token_once_and_ends_after_the_requested_number_of_changes(cluster):
-    async def feed(*_, **__):
-        for key in "abc":
-            yield SimpleNamespace(document=key, value=1, after="t1")
+async def feed_pages(*_, **__):
+    yield FeedPage([FeedChange(key, 1, "t1") for key in "abc"], "t1", False)
+    yield FeedPage([], "t2", True)
+    yield FeedPage([FeedChange("d", 1, "t3")], "t3", True)
 
-    cluster.feed = feed
+
+def test_only_a_feed_that_is_read_once_ends_when_it_has_caught_up(cluster):
+    cluster.feed_pages = feed_pages
+    once = list(map(json.loads, rows_in(cluster.moot("space feed games Board --once").out)))
+    assert [line.get("document") for line in once] == ["a", "b", "c", None]
+    assert once[-1] == {"caught_up": True, "after": "t2"}
+    assert [json.loads(line)["document"] for line in rows_in(cluster.moot("space feed games Board").out)] == list("abcd")
+
+
+def test_a_feed_prints_each_token_once_and_ends_after_the_requested_number_of_changes(cluster):
+    cluster.feed_pages = feed_pages
     lines = rows_in(cluster.moot("space feed games Board --count 2").out)
     assert list(map(json.loads, lines)) == [{"document": "a", "value": 1, "after": "t1"}, {"document": "b", "value": 1}]

@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 
 import * as prng from "lib0/prng";
 import { connect } from "moot-client";
-import { createToken, feed } from "moot-client/backend";
+import { createToken, feed, feedPages } from "moot-client/backend";
 import { serve } from "moot-client/worker";
 import { edit, load, readText, restore } from "moot-client/yjs/backend";
 import { compactor, compactorFor } from "moot-client/yjs/worker";
@@ -124,6 +124,16 @@ const scenarios = {
     await changeTo(changes, note, { number: 1 });
     stop.abort();
     assert.ok((await changes.next()).done);
+
+    const once = async (after) => {
+      const numbers = [];
+      for await (const page of feedPages(client, "notes", "Revisions", { after })) {
+        numbers.push(...page.changes.filter((change) => change.document === note.key).map((change) => change.value.number));
+        if (page.caughtUp) return { numbers, after: page.after };
+      }
+    };
+    const first = await once("");
+    assert.deepEqual([first.numbers, (await once(first.after)).numbers], [[1], []]);
 
     const resumed = feed(client, "notes", "Revisions", { after });
     await changeTo(resumed, note, { number: 1 });

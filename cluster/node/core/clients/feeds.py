@@ -2,6 +2,9 @@
 
 The consumer holds all cursors in a token, so nodes keep no state. A cursor belongs to a hash range, so a token stays valid when
 shards move or split: both halves of a split shard resume from its cursor.
+
+A *pass* is a series of requests that visits every shard once. Invariant: `more` is false only after a pass that has read
+every shard to its end, and so has delivered every change that was acknowledged before the pass began.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ class MergedChanges:
         self._mark = mark
         # Keep the cursors of both halves of a split, even if this node does not know of the split yet.
         self._cursors = {shard.end: token.cursors[bisect_left(ends, shard.end)][1] for shard in shards} | dict(token.cursors)
-        behind = [shard for shard in shards if shard.start >= token.begin] or shards
+        behind = [shard for shard in shards if shard.end > token.begin] or shards
         asked = behind[:SHARDS_AT_ONCE]
         self._next = asked[-1].end % HASH_SPACE
         self.asked = [(shard, msgspec.json.encode(self._cursors[shard.end])) for shard in asked]

@@ -1,6 +1,7 @@
 """Tests that a feed's token carries the cursor of every shard from one page to the next."""
 
 import base64
+import random
 
 import msgspec
 import pytest
@@ -9,7 +10,7 @@ from cluster.errors import InvalidRequest
 from cluster.node.core.clients import feeds
 from cluster.node.core.clients.feeds import MergedChanges, Token, mark_of
 from cluster.shard.map.hashing import HASH_SPACE
-from cluster.shard.map.map import bootstrap
+from cluster.shard.map.map import Shard, bootstrap
 from cluster.shard.reads.changes import ChangePage, Cursor
 
 MARK, SHARDS = mark_of(b"cluster", "score", "Board"), bootstrap(["n1"], 3, 1).shards[1:]
@@ -29,6 +30,24 @@ def test_shards_are_visited_in_turns_and_there_is_more_until_a_whole_pass_has_no
         pages.append((asked, result["more"]))
 
     assert pages == [({1: 0, 2: 0}, True), ({3: 0}, True), ({1: 1, 2: 1}, True), ({3: 2}, False)]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_pass_skips_no_hash_although_gateways_learn_of_splits_at_different_times(monkeypatch, seed):
+    source = random.Random(seed)
+    monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", source.randint(1, 3))
+    splits = source.sample(range(1, 20), 8)
+    after, more, unread = "", True, set(range(20))
+    while more:
+        ends = [*sorted(splits[: source.randint(0, len(splits))]), HASH_SPACE]
+        merged = MergedChanges(MARK, after, [Shard(1, start, end, 1, ()) for start, end in zip([0, *ends], ends, strict=False)])
+        if any(shard.start < at < shard.end for shard, _ in merged.asked for at in splits):
+            continue  # a shard that has split rejects the query
+        for shard, _ in merged.asked:
+            unread = {each for each in unread if not shard.start <= each < shard.end}
+            merged.absorb(msgspec.json.encode(ChangePage(shard.end, Cursor(), False, [])))
+        after, more = merged.result()["after"], merged.result()["more"]
+    assert not unread
 
 
 def test_a_token_must_be_of_this_feed_and_short_and_have_its_ranges_in_order(monkeypatch):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import random
 from itertools import pairwise
 from pathlib import Path
 
@@ -80,6 +81,39 @@ def test_changes_that_arrive_during_a_scan_are_not_skipped(monkeypatch: pytest.M
         world.run_until(lambda question=question: question in client.replies)
         follower.take(client.replies[question][0])
         assert follower.catch_up() == dict.fromkeys(KEYS, 10 * number + 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_a_feed_catches_up_under_steady_writes_with_all_that_preceded_it(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    source = random.Random(seed)
+    monkeypatch.setattr(totals, "CHANGED_AT_ONCE", source.randint(1, 3))
+    monkeypatch.setattr(changes, "PAGE_BYTES", 10_000)
+    monkeypatch.setattr(changes, "REMEMBERED_MAX", source.choice([0, 100]))
+    monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", 1)
+    world, client = started(shards=1 + seed % 2, nodes=1)
+    follower = Follower(client)
+    writes: dict[int, tuple[str, int]] = {}
+
+    def write() -> None:
+        number = 100 + len(writes)
+        for key in source.sample(KEYS, 5):
+            writes[client.submit(Kind.SEND, key, "put", {"number": number}, **SCORE)] = key, number
+        world.run(1)
+
+    def has_more() -> bool:
+        question = client.submit(Kind.QUERY, "", "Scores", msgspec.json.encode(follower.after), **SCORE)
+        for _ in range(100):
+            write()
+            if question in client.replies:
+                break
+        return follower.take(client.replies[question][0])
+
+    for _ in range(6):
+        write()
+        acknowledged = [each for request, each in writes.items() if request in client.replies]
+        assert not all(has_more() for _ in range(2)), "one pass catches up"
+        assert [(key, number) for key, number in acknowledged if follower.copy.get(key, 0) < number] == []
 
 
 @pytest.mark.extended
