@@ -844,7 +844,10 @@ class FeedResponse(_message.Message):
     after: _builtins.str
     """The token to pass as `after` in the next request."""
     more: _builtins.bool
-    """Whether more changes are available now. If false, wait briefly before the next request."""
+    """Whether more changes may be available now. If false, wait briefly before the next request: the feed has caught up. It has
+    delivered every change that was acknowledged before the previous such response, or before the request without a token. A
+    consumer that resumes from a saved token has therefore caught up at the second such response.
+    """
     def __init__(
         self,
         *,

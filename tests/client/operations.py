@@ -245,6 +245,15 @@ OPERATIONS = {
         dev=NO_QUERIES,
         cli="space feed",
     ),
+    "read a feed until it has caught up": Offers(
+        python="Client.feed_pages",
+        browser=FOR_BACKENDS,
+        python_kit="Simulation.feed_pages",
+        typescript_kit=Lacks("the JavaScript client has no feeds"),
+        actor=ONE_DOCUMENT,
+        dev=NO_QUERIES,
+        cli="space feed --once",
+    ),
     "list documents": Offers(
         python="Client.list",
         browser=FOR_BACKENDS,
