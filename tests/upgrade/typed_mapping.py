@@ -1,4 +1,4 @@
-"""The typed gRPC mapping of a class with every type. Releases record it, so `SOURCE` and `SPACES` never change."""
+"""The typed gRPC mapping of classes with every type and method. Releases record it, so its inputs never change."""
 
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
@@ -54,13 +54,67 @@ class Shop(Document):
     @on.message
     def delete(self, ctx: Command, key: str, größe: int, rawHTTPBody2: str) -> None: ...
 """
+LOCKERS = """
+from datetime import timedelta
+from moot import Aggregate, Blob, Command, Document, Identity, Maybe, Presence, Record, anyone, field, measure, on, read
+
+class Door(Record):
+    number: int
+    pin: str = field.private("")
+class Visitor(Record):
+    name: str
+class Summary(Record):
+    city: str
+    opened: int
+    note: str
+
+class Locker(Document):
+    gate = anyone
+    city: str = field.public("")
+    opened: int = field.public(0)
+    last: Door | None = field.public(None)
+    email: str = field.public("")
+    photo: Blob | None = field.public(None)
+    visitors: Presence[Visitor] = field.public()
+    @on.construct
+    def install(self, ctx: Command, city: str = "", opened: int = 0) -> None:
+        self.city = city
+        self.opened = opened
+    @on.identify
+    def identify(self, ctx: Command, user: Identity) -> None:
+        self.email = user.email or ""
+    @on.message
+    def open(self, ctx: Command, number: int) -> None:
+        ctx.ask(ctx.sender, Door(number, "1234"), then=self.door_answered, within=timedelta(hours=1))
+    @on.answer
+    def door_answered(self, ctx: Command, is_open: Maybe[bool]) -> int:
+        self.opened += int(is_open.get(False))
+        return self.opened
+    @on.message
+    def upload(self, ctx: Command, photo: Blob) -> None:
+        self.photo = photo
+    @read.export
+    def summary(self) -> Summary:
+        return Summary(self.city, self.opened, "a locker in " + self.city)
+
+class Network(Aggregate, source=Locker.summary):
+    gate = anyone
+    openings = measure.sum("opened")
+    by_use = measure.index("city", "opened")
+    search = measure.index("city", words="note")
+"""
 
 
 def mapping():
     """One line for each name, option, method and field. A later release may have more lines."""
     yield from (f"space {space}: {service_of(space)}" for space in SPACES)
-    schema, scope = BundleLoader().load(from_source(SOURCE).encode()).schema(), "file"
-    for line in map(str.strip, proto_text(Api(schema, "my-shop")).splitlines()):
+    yield from _declarations(SOURCE, "my-shop")
+    yield from (f"lockers {line}" for line in _declarations(LOCKERS, "lockers"))
+
+
+def _declarations(source, space):
+    schema, scope = BundleLoader().load(from_source(source).encode()).schema(), "file"
+    for line in map(str.strip, proto_text(Api(schema, space)).splitlines()):
         if line.startswith(("message ", "service ")):
             scope = line.split()[1]
         elif line.endswith(";") and not line.startswith("//"):

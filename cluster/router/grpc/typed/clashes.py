@@ -110,6 +110,7 @@ def name_warnings(api: Api) -> list[Notice]:
             f'grpc_names={{"{example}": "..."}} on the class, or grpcNames in TypeScript'
         )
     warnings += [f"grpc: grpc_names has `{name}`, which the typed service lacks" for name in api.chosen if name not in api.used]
+    warnings += [f"grpc: the typed service lacks {part}: {why}" for part, why in api.omitted.items()]
     for language in package_clashes(api):
         warnings.append(f"grpc: the package {api.package} does not work in {language} stubs, unless you rename the space")
     return [Notice(Harmless.STUB_NAME, each) for each in warnings]

@@ -8,7 +8,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.rpc import error_details_pb2, status_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from cluster.router.grpc.typed.api import service_of
+from cluster.router.grpc.typed.api import service_of, space_service_of
 
 ALICE = (("moot-principal", "alice@acme"),)
 
@@ -20,6 +20,7 @@ class TypedCaller:
         for data in reversed(files):
             self.pool.AddSerializedFile(data)
         self.service = self.pool.FindServiceByName(service_of(space))
+        self.space_service = self.pool.FindServiceByName(space_service_of(space))
 
     def __call__(self, name, key, *, metadata=None, timeout=30, **fields):
         method = self.service.methods_by_name[name]
@@ -27,6 +28,16 @@ class TypedCaller:
         kind = self.channel.unary_stream if name == "Watch" else self.channel.unary_unary
         call = kind(f"/{self.service.full_name}/{name}", request.SerializeToString, response.FromString)
         return call(request(key=key, **fields), metadata=self.metadata if metadata is None else metadata, timeout=timeout)
+
+    def in_space(self, name, frames=None, **fields):
+        """Call a method of the second service. frames: the fields of each message, if its requests are a stream."""
+        method = self.space_service.methods_by_name[name]
+        request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
+        sides = ["stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming)]
+        kind = getattr(self.channel, "_".join(sides))
+        call = kind(f"/{self.space_service.full_name}/{name}", request.SerializeToString, response.FromString)
+        given = (request(**each) for each in frames) if method.client_streaming else request(**fields)
+        return call(given, metadata=self.metadata, timeout=30)
 
     def unpack(self, detail):
         return message_factory.GetMessageClass(self.pool.FindMessageTypeByName(detail.TypeName())).FromString(detail.value)

@@ -67,7 +67,7 @@ def test_a_comment_says_what_the_type_of_a_parameter_cannot():
 
 def test_a_private_field_is_described_only_in_records_that_clients_send():
     assert comments_of("CreateRequest")["wallet"] == "Required."
-    assert comments_of("Card") == {"label": 'Default: "none".', "pin": "Input only."}
+    assert comments_of("Card") == {"label": 'Default: "none".', "pin": "Never in views."}
     assert list(comments_of("Audit")) == ["by"]
 
 

@@ -99,7 +99,7 @@ class Viewer:
     def operation(self, method, request):
         rpc = self.translator.api.methods[method]
         _, payload = self.translator.request(rpc, self.message(rpc.request.name, request).SerializeToString())
-        return Operation(1, rpc.kind, "app", "main", "ann@acme", rpc.channel, payload)
+        return Operation(1, Kind[rpc.kind.name], "app", "main", "ann@acme", rpc.channel, payload)
 
     def call(self, method, request):
         rpc, reply = self.translator.api.methods[method], self.node.exchange(self.operation(method, request))

@@ -17,8 +17,9 @@ from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.errors import CodeMissing
 from cluster.foundation.http2.server.call import Call
 from cluster.foundation.session.operations import Delta, Kind, Reply
-from cluster.router.grpc.typed.service import VIEW_BYTES_MAX, TypedServices
+from cluster.router.grpc.typed.service import TypedServices
 from cluster.router.grpc.typed.translator import Translator
+from cluster.router.grpc.typed.translators import VIEW_BYTES_MAX, Translators
 from cluster.router.limits import Limits
 from cluster.router.server import Gateway
 from cluster.shard.model.code.program_cache import ProgramCache
@@ -88,9 +89,9 @@ async def test_a_call_waits_for_code_until_its_deadline(node, bank):
     assert (await bank("Read", "1")).view.name == "x"
 
     node.served_codes, node.misses = [b"third"], 2
-    services = TypedServices(node, node, None)
+    translators = Translators(node, node, Limits())
     with pytest.raises(CodeMissing):
-        await services.load_translator("bank", SimpleNamespace(remaining_ms=60))
+        await translators.load("bank", SimpleNamespace(remaining_ms=60))
 
 
 async def test_small_calls_and_watches_pass_a_large_translation(bank, monkeypatch):

@@ -9,11 +9,12 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.wrappers_pb2 import StringValue
 
 from cluster.foundation.session.operations import Delta, Emitted
-from cluster.router.grpc.typed import service
+from cluster.router.grpc.typed import translators
 from cluster.router.grpc.typed.api import service_of
 from cluster.router.grpc.typed.scheduling import WATCH_BYTES_PER_S
-from cluster.router.grpc.typed.service import RESPONSE_COST_BYTES, TypedServices
+from cluster.router.grpc.typed.service import TypedServices
 from cluster.router.grpc.typed.thread import FairThread
+from cluster.router.grpc.typed.watches import RESPONSE_COST_BYTES
 from tests.router.grpc.typed.random_classes import load
 from tests.router.scripted import Backend, Call, advance, build_port, expect_after
 
@@ -48,7 +49,7 @@ class Watch:
         await advance()
 
     async def responses(self):
-        translator = await self.services.load_translator("bell", self.call)
+        translator = await self.services.translators.load("bell", self.call)
         return [MessageToDict(translator.classes["WatchResponse"].FromString(each)) for each in self.call.written]
 
 
@@ -97,6 +98,6 @@ async def test_a_watch_pauses_for_the_cost_of_its_last_response(watch):
 
 @pytest.mark.parametrize(("sizes", "outcome"), [([100], None), ([101], "TOO_LARGE"), ([101, 12], "TOO_LARGE")])
 async def test_a_view_above_the_limit_ends_a_watch_even_if_a_smaller_one_follows(watch, monkeypatch, sizes, outcome):
-    monkeypatch.setattr(service, "VIEW_BYTES_MAX", 100)
+    monkeypatch.setattr(translators, "VIEW_BYTES_MAX", 100)
     await watch.deliver(*(full_view(index, size) for index, size in enumerate(sizes, 1)))
     assert (watch.call.outcome, len(watch.call.written)) == (outcome, 0 if outcome else 1)
