@@ -10,6 +10,9 @@ Many asks are open concurrently. Those with a long timeout are answered only if 
 so an ask that a leader loses prevents the run from converging.
 
 One ask crashes its workers. It must soon run alone and be reported, and leaders must not invent lost attempts.
+
+Each kiosk also asks its device (`chaos.sim.devices`). Those asks conclude once too, and only if a device answers them. A stream
+receives only the asks of its key and principal, and never holds more than it may take.
 """
 
 from __future__ import annotations
@@ -38,6 +41,8 @@ class Kiosks(WorkloadChecker):
             raise Violation("kiosks", f"a function ran again for {min(repeated)}, because its answer was not delivered")
         if overlapping := self.world.cashiers.provider.overlapping:
             raise Violation("kiosks", f"a process called a function for {min(overlapping)} while it was still running")
+        if faults := self.world.devices.faults:
+            raise Violation("kiosks", faults[0])
         self._check_crashes()
         return [
             f"{'/'.join(name)} has open asks"
@@ -66,6 +71,8 @@ class Kiosks(WorkloadChecker):
         open_ids = sorted(view["asked"].keys() - view["ended"].keys())
         if view["twice"] or open_ids:
             raise Violation("kiosks", f"{place}: the asks {view['twice']} concluded twice, and {open_ids} never concluded")
+        if wrong := {ask: times for ask, times in view["doors"].items() if times != 1}:
+            raise Violation("kiosks", f"{place}: the asks for its device did not conclude once: {wrong}")
         for ask, ended in view["ended"].items():
             bought = ended == f"receipt {view['asked'][ask]}"
             self.world.marks[f"questions_{'answered' if bought else ended.partition(' ')[0]}"] += 1

@@ -5,6 +5,7 @@ from datetime import timedelta
 from cluster import Cancelled, Command, Document, Maybe, Principal, Refused, anyone, field, on
 
 CASHIER = Principal("cashier", "sim")
+LOCK = Principal("lock", "sim")
 BROKEN = timedelta(seconds=2)
 """For this time after its question, a flow fails at the receipt. Its time limit ends sooner."""
 WRAPPING = timedelta(seconds=1)
@@ -21,9 +22,13 @@ class Kiosk(Document, version=1):
     ended: dict[str, str] = field.public()
     """By the id of the question: the receipt, or why there is none."""
     twice: list[str] = field.public()
+    doors: dict[str, int] = field.public()
+    """By the id of a question to the kiosk's device: how often it has concluded."""
 
     @on.message
     def sell(self, ctx: Command, count: int, within_ms: int) -> None:
+        for _ in range(min(count, 3)):
+            self.doors[ctx.ask(LOCK, len(self.doors), self.opened, timedelta(hours=1))] = 0
         for _ in range(count):
             number = len(self.asked)
             within = timedelta(milliseconds=within_ms)
@@ -70,6 +75,10 @@ class Kiosk(Document, version=1):
         if receipt.present and self.asked[ctx.cause] % 7 == 6:
             raise SoldOut()
         self.end(ctx.cause, receipt.get(ctx.refused or "late"))
+
+    @on.answer
+    def opened(self, ctx: Command, is_open: Maybe[bool]) -> None:
+        self.doors[ctx.cause] += 1
 
     def end(self, ask: str, outcome: str) -> None:
         if ask in self.ended:

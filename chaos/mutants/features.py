@@ -18,6 +18,7 @@ from cluster.documents.local_time.cron import Cron
 from cluster.documents.runtime import Emission, ItemId
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.tallies import _Sum
+from cluster.router.grpc.worker_leases import Worker
 from cluster.shard.indexes.groups import RememberedGroups
 from cluster.shard.indexes.indexer import Indexer
 from cluster.shard.indexes.store import IndexStore
@@ -56,6 +57,15 @@ def cron_follows_elapsed_time(patch: Patch) -> None:
 @mutant("a worker calls a function again for an ask that it is still running", only("kiosk"), checker="kiosks")
 def running_ask_runs_again(patch: Patch) -> None:
     patch.set(Entry, "call", lambda entry: nullcontext())
+
+
+@mutant("a worker with a key receives the asks of other documents", only("kiosk"), checker="kiosks")
+def key_of_worker_is_ignored(patch: Patch) -> None:
+    def open_without_key(worker: Worker, request: Any) -> None:
+        original(worker, request)
+        worker._key = ""
+
+    original = patch.set(Worker, "_open", open_without_key)
 
 
 @mutant(

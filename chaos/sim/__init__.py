@@ -23,6 +23,7 @@ The simulated cluster:
     regions.py              spreads the nodes and clients of a scenario over regions
     clients.py              client sessions and unary calls
     payment_workers.py      worker processes that answer asks, using the real worker code
+    devices.py              workers that serve one document, or never report a finished ask
     gateway.py              client streams, served by the real gateway session
     routers.py              stateless routers, which are killed and replaced
     membership.py           joining and leaving, using the real coroutines

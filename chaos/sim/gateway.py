@@ -208,6 +208,10 @@ class _Backend:
     def __init__(self, node: SimulatedNode) -> None:
         self._node = node
 
+    @property
+    def protocol(self) -> int:
+        return self._node.core.metadata.current.protocol
+
     def open(self, deliver: Deliver, principal: str = "") -> _NodeStream:
         return _NodeStream(self._node, deliver)
 

@@ -335,7 +335,7 @@ class _Asks:
         self._arrived: deque[wire.WorkResponse | None] = deque()
         """Received responses. None marks the end of the stream."""
         self._news = asyncio.Event()
-        self._stream: _WorkStream | None = None
+        self._stream: WorkStream | None = None
 
     def _came(self, response: wire.WorkResponse | None) -> None:
         self._arrived.append(response)
@@ -364,7 +364,7 @@ class _Asks:
                 await asyncio.sleep(0.05)
                 continue
             self._arrived.clear()
-            stream = self._stream = _WorkStream(self._world, self._source.choice(nodes), self._source, self._came)
+            stream = self._stream = WorkStream(self._world, self._source.choice(nodes), self._source, self._came)
             self._world.opened(stream)
             stream.send(self._opening)  # type: ignore[arg-type]
             try:
@@ -386,25 +386,35 @@ class _Asks:
         return self._arrived.popleft()
 
 
-class _WorkStream(Stream):
+class WorkStream(Stream):
     """A simulated stream over which a worker leases asks from a node.
 
     The real gateway `Worker` serves the stream, and uses this object as its gRPC context.
     """
 
     def __init__(
-        self, world: World, node: SimulatedNode, source: random.Random, came: Callable[[wire.WorkResponse | None], None]
+        self,
+        world: World,
+        node: SimulatedNode,
+        source: random.Random,
+        came: Callable[[wire.WorkResponse | None], None],
+        principal: str = PRINCIPAL,
+        *,
+        is_silent: bool = False,
     ) -> None:
         def on_events(_: Stream, events: list[Any]) -> None:
             for event in events:
                 came(event)
 
-        super().__init__(world, node, PRINCIPAL, source, on_events, lambda _: came(None))
+        super().__init__(world, node, principal, source, on_events, lambda _: came(None))
         self._requests: deque[Any] = deque()
         self._news: asyncio.Event | None = None
         self._loop = world.new_loop(self._inside)
-        worker: Any = Worker(_WorkBackend(node, self._loop), Caller(PRINCIPAL), self)
+        worker: Any = Worker(_WorkBackend(node, self._loop, self._observe), Caller(principal), self, is_silent=is_silent)
         self._inside(partial(self._loop.begin, self._serve(worker)))
+
+    def _observe(self, batch: list[Reply | Delta]) -> None:
+        """Called just before the gateway handles the replies of leaders."""
 
     def _inside(self, action: Callable[[], Any]) -> None:
         """Run an action in the node's process, if that process is still alive."""
@@ -449,9 +459,10 @@ class _WorkStream(Stream):
 class _WorkBackend(_Backend):
     """A gateway backend that serves workers' streams on a simulated node. Its `parts` are the shards that hold documents."""
 
-    def __init__(self, node: SimulatedNode, loop: SimulatedLoop) -> None:
+    def __init__(self, node: SimulatedNode, loop: SimulatedLoop, observe: Deliver) -> None:
         super().__init__(node)
         self._loop = loop
+        self._observe = observe
 
     @property
     def parts(self) -> list[int]:  # type: ignore[override]
@@ -459,6 +470,7 @@ class _WorkBackend(_Backend):
 
     def open(self, deliver: Deliver, principal: str = "") -> _ShardStream:
         def delivered(batch: list[Reply | Delta]) -> None:
+            self._loop.call_soon(self._observe, batch)
             self._loop.call_soon(deliver, batch)
 
         return _ShardStream(self._node, delivered)
