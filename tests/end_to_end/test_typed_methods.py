@@ -40,6 +40,29 @@ async def test_a_device_receives_and_closes_typed_asks(lockers):
     stream.cancel()
 
 
+async def test_a_worker_postpones_an_ask_and_learns_of_a_lost_attempt(lockers):
+    async def lease():
+        stream = lockers.in_space("Work")
+        await stream.write(lockers.message("WorkRequest", open={"key": "worked"}))
+        assert not (await stream.read()).asks
+        return stream, (await stream.read()).asks[0]
+
+    await lockers("Create", "worked")
+    await lockers("Open", "worked", number=3)
+    stream, first = await lease()
+    reference = {"key": first.key, "ask": first.ask}
+    await stream.write(lockers.message("WorkRequest", finished=[reference | {"after_ms": 1}]))
+    (second,) = (await stream.read()).asks
+    assert (second.ask, second.attempt, second.door_answered.number) == (first.ask, 2, 3)
+
+    await stream.write(lockers.message("WorkRequest", starting=[reference]))
+    assert (await stream.read()).confirmed == [first.ask]
+    stream.cancel()
+    stream, third = await lease()
+    assert (third.ask, third.lost, third.interrupted) == (first.ask, 1, True)
+    stream.cancel()
+
+
 async def test_queries_page_search_and_follow(lockers):
     for opened in range(3):
         await lockers("Create", f"oslo-{opened}", city="oslo", opened=opened)

@@ -7,6 +7,7 @@ import json
 from contextlib import AsyncExitStack, closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPResponse
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from chaos.bench import etcd
 from chaos.bench.features.interfaces import MEDIA_TYPE, TIMEOUT_S, Interface, Json, outline, revision_in
 from chaos.bench.load import METADATA
 from chaos.bench.measuring import RunFailed
+from cluster.shard.storage.files import PART_BYTES
 
 _CALL: Final[Json] = {"metadata": tuple(METADATA.items()), "timeout": TIMEOUT_S}
 
@@ -30,16 +32,27 @@ class TypedGrpc(Interface):
         self._channel = exits.enter_context(grpc.insecure_channel(self._address))
         self._pool = DescriptorPool(ProtoReflectionDescriptorDatabase(self._channel))
         self._stubs: dict[tuple[str, str], tuple[Any, Any]] = {}
+        self._asks: Any = None
 
-    def _call(self, space: str, name: str, **fields: Any) -> Any:
+    async def close_streams(self) -> None:
+        await super().close_streams()
+        self._asks = None
+
+    def _stub(self, space: str, name: str) -> tuple[Any, Any]:
+        """Return the stub of a method of either service, and the class of its request."""
         if (space, name) not in self._stubs:
-            service = f"{space}.v1.{space.capitalize()}Service"
-            method = self._pool.FindServiceByName(service).methods_by_name[name]
+            file = self._pool.FindFileContainingSymbol(f"{space}.v1.{space.capitalize()}Service")
+            (method,) = (each for service in file.services_by_name.values() for each in service.methods if each.name == name)
             request = GetMessageClass(method.input_type)
             response = GetMessageClass(method.output_type)
-            kind = self._channel.unary_stream if method.server_streaming else self._channel.unary_unary
-            self._stubs[space, name] = (kind(f"/{service}/{name}", request.SerializeToString, response.FromString), request)
-        stub, request = self._stubs[space, name]
+            sides = ["stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming)]
+            kind = getattr(self._channel, "_".join(sides))
+            path = f"/{method.containing_service.full_name}/{name}"
+            self._stubs[space, name] = (kind(path, request.SerializeToString, response.FromString), request)
+        return self._stubs[space, name]
+
+    def _call(self, space: str, name: str, **fields: Any) -> Any:
+        stub, request = self._stub(space, name)
         members = {name: {"items": value} if isinstance(value, list) else value for name, value in fields.items()}
         return stub(request(**members), **_CALL)
 
@@ -59,6 +72,23 @@ class TypedGrpc(Interface):
 
     async def see(self) -> Any:
         return next(self._views).view.revision
+
+    async def find(self, space: str, start: int, limit: int) -> list[str]:
+        return [row.key for row in self._call(space, "FindBoardQueue", start={"priority": start}, page_size=limit).rows]
+
+    async def answer(self, space: str, _key: str, value: str) -> Any:
+        if self._asks is None:
+            self._asks = self._call(space, "Asks")
+            self._streams.callback(self._asks.cancel)
+        ask = next(self._asks)
+        self._call(space, "AnswerReviewed", key=ask.key, ask=ask.ask, value=value)
+        return {"text": ask.reviewed.text}
+
+    async def upload(self, space: str, key: str, path: str) -> Any:
+        stub, request = self._stub(space, "Upload")
+        data = await asyncio.to_thread(Path(path).read_bytes)
+        parts = (request(data=data[at : at + PART_BYTES]) for at in range(0, len(data), PART_BYTES))
+        return stub(chain([request(key=key, media_type=MEDIA_TYPE, size=len(data))], parts), **_CALL).blob.hash
 
 
 class Http(Interface):

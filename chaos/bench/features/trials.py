@@ -77,7 +77,8 @@ async def _querying(stage: Stage, size: Size, count: int) -> Trial:
 async def _asking(stage: Stage, size: Size, count: int) -> Trial:
     at = (await stage.shared_space(), stage.new_name())
     texts = [inputs.text(size, number) for number in range(count)]
-    operations = [[Step("send", (*at, "review", {"text": text})), Step("answer", (*at, text), text)] for text in texts]
+    reviews = [{"text": text} for text in texts]
+    operations = [[Step("send", (*at, "review", each)), Step("answer", (*at, each["text"]), each)] for each in reviews]
     return Trial(operations, before=[_create(*at, size)], after=[_read(*at, size, 1 + count)])
 
 

@@ -30,14 +30,19 @@ class TypedCaller:
         return call(request(key=key, **fields), metadata=self.metadata if metadata is None else metadata, timeout=timeout)
 
     def in_space(self, name, frames=None, **fields):
-        """Call a method of the second service. frames: the fields of each message, if its requests are a stream."""
+        """Call a method of the second service. frames: the fields of each message, unless the test writes them."""
         method = self.space_service.methods_by_name[name]
         request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
         sides = ["stream" if streams else "unary" for streams in (method.client_streaming, method.server_streaming)]
         kind = getattr(self.channel, "_".join(sides))
         call = kind(f"/{self.space_service.full_name}/{name}", request.SerializeToString, response.FromString)
-        given = (request(**each) for each in frames) if method.client_streaming else request(**fields)
+        given = request(**fields)
+        if method.client_streaming:
+            given = frames and (request(**each) for each in frames)
         return call(given, metadata=self.metadata, timeout=30)
+
+    def message(self, name, **fields):
+        return message_factory.GetMessageClass(self.pool.FindMessageTypeByName(f"{self.file.package}.{name}"))(**fields)
 
     def unpack(self, detail):
         return message_factory.GetMessageClass(self.pool.FindMessageTypeByName(detail.TypeName())).FromString(detail.value)
