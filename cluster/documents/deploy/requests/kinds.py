@@ -245,7 +245,7 @@ def _derived(sources: Iterable[Kind]) -> Kind:
 
 def _options_of(annotation: ast.expr) -> list[ast.expr]:
     """Return the members of a union, without quotes."""
-    options = []
+    options: list[ast.expr] = []
     pending = [annotation]
     while pending:
         match pending.pop():
