@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from cluster.documents.declaration.compatibility import field_source, plan_migration
 from cluster.documents.declaration.declaration import Declaration
-from cluster.documents.runtime import Renames
+from cluster.documents.runtime import NO_RENAMES, Renames
 from cluster.documents.state import StateType
 from cluster.documents.state.conversion import (
     DOCUMENT,
@@ -60,9 +60,9 @@ def renames_along(back: Sequence[Declaration], forward: Sequence[Declaration]) -
     """
     if len(back) == len(forward) == 1:
         return {}
-    renamed = _along(back, forward, _step, _step)
+    renamed = _along(back, forward, renamed_names, renamed_names)
     unbroken = _along(back, forward, _strict_step, _strict_step)
-    recovered = _along(back, forward, _step, _recovering_step)
+    recovered = _along(back, forward, renamed_names, _recovering_step)
 
     found = {}
     for each in _classes(back[0], forward[-1], renamed):
@@ -105,8 +105,7 @@ def feasible_renames(old: Declaration, new: Declaration, renames: Renames) -> Re
 
 def _convertible(old: Declaration, new: Declaration, renames: Renames) -> Renames:
     """Return the renames of the fields whose values fit their new types."""
-    step = {_owner(key): dict(names) for key, names in renames.items()}
-    classes = {owner_of(*each.owner): each for each in _classes(old, new, step)}
+    classes = {owner_of(*each.owner): each for each in _classes(old, new, _as_step(renames))}
     lost = {(key, name) for key in renames.keys() & classes.keys() for name, source in renames[key].items() if source}
 
     # A container may fit only once the renames of its records are settled, so each round can admit more.
@@ -116,6 +115,10 @@ def _convertible(old: Declaration, new: Declaration, renames: Renames) -> Rename
         if not fitting:
             return {key: names for key, names in kept.items() if names}
         lost -= fitting
+
+
+def _as_step(renames: Renames) -> _Step:
+    return {_owner(key): dict(names) for key, names in renames.items()}
 
 
 def _owner(key: str) -> _Owner:
@@ -166,19 +169,21 @@ def _corrections(each: _Class, renamed: _Names, unbroken: _Names, recovered: _Na
     return {name: sources.get(name, "") for name in declared if sources.get(name, "") != declared[name]}
 
 
-def _step(old: Declaration, new: Declaration) -> _Step:
-    """Return the renames of an upgrade from one version to the next."""
+def renamed_names(old: Declaration, new: Declaration, renames: Renames = NO_RENAMES) -> _Step:
+    """Return the renames of an upgrade from one version to another. Those in `renames` take precedence over `was`."""
+    given = _as_step(renames)
     step = {}
-    for each in _classes(old, new, {}):
+    for each in _classes(old, new, given):
+        sources = each.declared | given.get(each.owner, {})
         # If a hook lets two fields share a source, the renamed one continues it.
-        successors = {source: name for name, source in each.declared.items() if source != name and source in each.old}
+        successors = {source: name for name, source in sources.items() if source != name and source in each.old}
         step[each.owner] = dict.fromkeys(successors, "") | {name: source for source, name in successors.items()}
     return step
 
 
 def _strict_step(old: Declaration, new: Declaration) -> _Step:
-    """Like `_step`, but with every name, so that a field that is removed does not continue in a later one of the same name."""
-    step = _step(old, new)
+    """Like `renamed_names`, but with every name, so that a removed field does not continue in a later one of that name."""
+    step = renamed_names(old, new)
     for each in _classes(old, new, {}):
         kept = {name: name if name in each.old else "" for name in each.new}
         step[each.owner] = dict.fromkeys(each.old, "") | kept | step[each.owner]
@@ -186,8 +191,8 @@ def _strict_step(old: Declaration, new: Declaration) -> _Step:
 
 
 def _recovering_step(old: Declaration, new: Declaration) -> _Step:
-    """Like `_step`, but a new `was` that names no field of `old` refers to the last field that had that name."""
-    step = _step(old, new)
+    """Like `renamed_names`, but a new `was` that names no field of `old` refers to the last field that had that name."""
+    step = renamed_names(old, new)
     for each in _classes(old, new, {}):
         step[each.owner] |= {name: was for name, was in each.announced.items() if was not in each.old}
     return step

@@ -917,6 +917,12 @@ _VERSIONS: Final = (
         "A client that uses the name would read or set the wrong member.",
     ),
     Explanation(
+        "grpc-stubs",
+        "Without consent: code that existing stubs of the typed gRPC service would misread",
+        "a new member beside the old one until all clients are updated, or `--force`",
+        "A client would get another member's value, or take part of an ask for zero.",
+    ),
+    Explanation(
         "armed",
         "Removing a handler that a pending alarm or ask needs",
         "the old handler, kept until no pending alarm or ask needs it",

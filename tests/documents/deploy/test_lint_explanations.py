@@ -22,7 +22,7 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WITHOUT_EXAMPLE = {"pin", "access", "manifest", "module", "broken-link", "grpc-name"}
+WITHOUT_EXAMPLE = {"pin", "access", "manifest", "module", "broken-link", "grpc-name", "grpc-stubs"}
 """Codes that test_old_pins.py, test_wider_access.py, test_consent.py and tests/documents/wasm cover."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
 LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.needs_consent]
@@ -93,6 +93,7 @@ def codes_in(source: Path) -> Iterator[str]:
 def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
-    used |= {code for rules in tables for code, _, _ in rules.values()} | {"access", "grpc-name", "manifest", "pin", "version"}
+    used |= {code for rules in tables for code, _, _ in rules.values()}
+    used |= {"access", "grpc-name", "grpc-stubs", "manifest", "pin", "version"}
     assert used - BEFORE_ONLY == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE

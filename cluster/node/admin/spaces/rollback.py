@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from cluster.documents.deploy.version_check import expiry_shortened
+from cluster.documents.deploy.warnings.notices import texts_of
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.consent import Effect, EffectKind, effects_of
@@ -13,7 +14,7 @@ from cluster.node.admin.plans import Prepared, plan_of
 from cluster.node.admin.spaces import links, searches
 from cluster.node.admin.spaces.commits import programs_of, wait_until_known
 from cluster.node.admin.spaces.deployments import check_language, space_row
-from cluster.router.grpc.typed.changes import typed_changes
+from cluster.router.grpc.typed.changes import changes_in_space
 from cluster.shard.model.code.deployments import Space
 from cluster.shard.model.code.rollbacks import Rollback, RollbackEffects, rollback_target
 from cluster.shard.model.entries import RULES
@@ -33,8 +34,10 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
         )
 
     found = await _predict(context, space, request)
-    broken = await _broken_elsewhere(context, newest, target, request)
+    broken = await _broken_links(context, newest, target, request)
+    typed = await context.code.run_long(lambda: changes_in_space(space, target, context.core.programs.get))
     effects = _effects(space.name, found, broken)
+    effects += effects_of(EffectKind.BREAKAGE, typed.effects)
     effects += effects_of(EffectKind.EXPIRY, expiry_shortened(space.name, newest, target))
     message = found.command(space)
 
@@ -47,7 +50,7 @@ async def prepare_rollback(context: AdminContext, request: Row) -> Prepared:
             "fields_dropped": list(found.fields_dropped),
             "fields_reset": list(found.fields_reset),
             "work_cancelled": list(found.work_cancelled),
-            "warnings": [*found.warnings, *broken],
+            "warnings": [*found.warnings, *broken, *typed.effects, *texts_of(typed.warnings)],
         }
 
     return Prepared(plan_of(context, "RollbackSpace", message, effects), execute)
@@ -65,14 +68,12 @@ async def _predict(context: AdminContext, space: Space, request: Row) -> Rollbac
     return await context.code.run_long(lambda: rollback.effects(pending, keeps_pending=keeps_pending))
 
 
-async def _broken_elsewhere(context: AdminContext, newest: Program, target: Program, request: Row) -> list[str]:
-    """Describe the gRPC names that would change their meaning, and the links that would get no value."""
-    space = request["space"]
-    names = typed_changes(newest, target, space).effects
+async def _broken_links(context: AdminContext, newest: Program, target: Program, request: Row) -> list[str]:
+    """Describe the links that would get no value."""
     try:
-        return [*names, *await links.find_broken(context, space, newest, target, request.get("deployed_with", ()))]
+        return await links.find_broken(context, request["space"], newest, target, request.get("deployed_with", ()))
     except ClusterError:  # the code of another space must not prevent a rollback
-        return [*names, "links from and to other spaces could not be checked, because their code is unavailable"]
+        return ["links from and to other spaces could not be checked, because their code is unavailable"]
 
 
 def _effects(space: str, found: RollbackEffects, broken: list[str]) -> list[Effect]:

@@ -140,6 +140,8 @@ class Messages:
             self.add_member(message, name, title, shape, comment, nullable=inner is not None)
             if schema.get("visible", "public") == "public" and not schema.get("writeOnly"):
                 message.expected.add(name)
+                if "default" in schema:
+                    message.defaults[name] = schema["default"]
 
     def add_member(
         self, message: Members, member: str, title: str, shape: Shape, comment: str = "", *, nullable: bool = False

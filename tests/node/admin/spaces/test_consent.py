@@ -90,3 +90,42 @@ async def test_a_first_deployment_needs_consent_for_a_link_that_its_source_does_
     await deploy(admin, "Profile")
     with pytest.raises(ConsentRequired, match=r"broken-link: host would get no value.*deploy profiles first"):
         await deploy(admin, "Room", "card", "badge")
+
+
+ROAD = '    road: str = field.public("")\n'
+SWAPPED = '    road: str = field.public("", was="town")\n    town: str = field.public("", was="road")\n'
+
+
+async def deploy_fields(admin, version, fields, **options):
+    source = f"from moot import Document, anyone, field\nclass Bank(Document, version={version}):\n    gate = anyone\n{fields}"
+    return await admin.call("DeploySpace", space="banks", bundle=bundle.from_source(source).encode(), **options)
+
+
+async def test_what_old_stubs_would_misread_needs_consent_in_both_directions():
+    admin = Admin()
+    await deploy_fields(admin, 1, ROAD + ROAD.replace("road", "town"))
+    effect = "\nbanks: grpc-stubs: with existing stubs, BanksView.road would mean town instead of road;"
+
+    checked = await deploy_fields(admin, 2, SWAPPED, check_only=True)
+    with pytest.raises(ConsentRequired, match=effect):
+        await deploy_fields(admin, 2, SWAPPED)
+    await deploy_fields(admin, 2, SWAPPED, consent=checked["plan"]["digest"])
+
+    with pytest.raises(ConsentRequired, match=effect) as raised:
+        await admin.call("RollbackSpace", space="banks")
+    await admin.call("RollbackSpace", space="banks", consent=raised.value.details["digest"])
+
+
+async def test_a_rename_and_its_rollback_need_no_consent():
+    admin = Admin()
+    await deploy_fields(admin, 1, ROAD)
+    await deploy_fields(admin, 2, '    street: str = field.public("", was="road")\n')
+    await admin.call("RollbackSpace", space="banks")
+
+
+async def test_the_stubs_of_all_code_in_a_rollout_count():
+    admin = Admin()
+    await deploy_fields(admin, 1, "    a2884: int = field.public(0)\n")
+    await deploy_fields(admin, 2, ROAD, plan={"percent": 5}, drop_fields=True)
+    with pytest.raises(ConsentRequired, match="a2884 would mean a12051 instead of a2884"):
+        await deploy_fields(admin, 3, f"{ROAD}    a12051: int = field.public(0)\n", drop_fields=True)
