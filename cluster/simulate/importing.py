@@ -35,7 +35,7 @@ from cluster.documents.deploy.bundle import (
 )
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.new_code import Loaded, deployable
-from cluster.documents.deploy.project import PIN, PYPROJECT, is_project, read_description, split_class
+from cluster.documents.deploy.project import PIN, PYPROJECT, is_project, read_description
 from cluster.documents.deploy.vendoring import BASES
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Settings
@@ -60,14 +60,14 @@ def load(path: Path | str) -> type[Document]:
     Raises InvalidBundle with all findings or if the class is ambiguous, TooLarge, or OSError.
     """
     whole = Path(path).resolve()
-    build(split_class(whole)[0])
+    build(whole)
     file, named = document_and_class(whole)
     known = _LOADED.get(file)
     with classes_as_typed(Path(path)):
         found = _load_program(file, f"{file.stem}{named}")  # holding the reference avoids compiling the same bundle again
     cls = found.declaration.cls
     # Use the entry point that `simulate` would, so that both produce the same bundle.
-    program = _load_program(file, f"{inside(cls)}:{cls.__name__}")
+    program = _load_program(file, entry_of(cls))
     if known is None or known.code_hash != program.code_hash:
         _LOADED[file] = program
     return program.declaration.cls
@@ -93,7 +93,7 @@ def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tu
     _, program = first
     declaration = program.declaration
     others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
-    return [first, *(load_entry(f"{inside(cls)}:{cls.__name__}") for cls in others)]
+    return [first, *(load_entry(entry_of(cls)) for cls in others)]
 
 
 def _load_program(file: Path, entry: str) -> DocumentProgram:
@@ -125,6 +125,11 @@ def inside(cls: type) -> str:
     """The name of a class's module inside its bundle."""
     assert cls.__module__.startswith(PREFIX), "it is a class of a loaded bundle"
     return cls.__module__.partition(".")[2]
+
+
+def entry_of(cls: type) -> str:
+    """The entry that selects a class of a loaded bundle."""
+    return f"{inside(cls)}:{cls.__name__}"
 
 
 def has_importable_document(project: Path) -> bool:

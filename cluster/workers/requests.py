@@ -10,9 +10,10 @@ import inspect
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from cluster.documents.state.record_redaction import withheld_field
+from cluster.documents.state.record_redaction import is_public, withheld_field
 from cluster.documents.state.types import Schema, StateType
 from cluster.documents.state.values.annotations import state_type
+from cluster.documents.state.values.record import RecordType
 from cluster.errors import ClusterError
 
 
@@ -61,6 +62,13 @@ class RequestType:
         """The number of this type's fields that a request omits."""
         (first, *_) = _alternatives(self._schema, self._definitions)
         return len(first.get("properties", {})) - len(request) if isinstance(request, dict) and "properties" in first else 0
+
+    def may_accept(self, sent: RecordType) -> bool:
+        """Whether this type could read a record of another type. One with the same name counts, to report how they differ."""
+        (first, *others) = _alternatives(self._schema, self._definitions)
+        if others or "properties" not in first or sent.name == self.name:
+            return True
+        return all(name in first["properties"] for name in sent.fields if is_public(sent, name))
 
     def overlaps(self, other: RequestType) -> bool:
         """Whether a request could match both types."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.space.deploy import read_bundle
+from cluster.cli.space.code import read_bundle
 from cluster.errors import BudgetExceeded, InvalidBundle
 from cluster.simulate import load
 from cluster.simulate.importing import local_loader

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from cluster.cli.project.wasm import module_of
 from cluster.documents.deploy.bundle import MANIFEST, document_path
-from cluster.documents.deploy.project import source_in_typescript, space_paths
+from cluster.documents.deploy.project import source_in_typescript, space_paths, split_class
 from cluster.documents.deploy.project_files import saved_files
 from cluster.documents.typescript.building import build_command as typescript_command
 from cluster.documents.typescript.building import is_typescript
@@ -57,7 +57,7 @@ class ModuleBuilder:
     def look_at_files(self, *, wait: bool = False) -> bool:
         """Like `DevelopmentNode.look_at_files`, but deploys nothing during a build. With `wait`, block until the builds end."""
         try:
-            self._watch(space_paths(self._node.path))
+            self._watch([split_class(each)[0] for each in space_paths(split_class(self._node.path)[0])])
         except ClusterError as error:
             return self._node.refuse(error.message)
 

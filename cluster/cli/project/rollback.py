@@ -13,7 +13,7 @@ from cluster.cli.output import changing, failure_of, if_json, note, say
 from cluster.cli.project.deploy import HERE
 from cluster.cli.project.deploy_scope import select_classes
 from cluster.cli.project.last_deployment import LastDeployment, find_last_deployment
-from cluster.cli.space.deploy import read_bundle
+from cluster.cli.space.code import read_bundle
 from cluster.cli.space.rollback import CancelPending, DropFields, Force, consent_to_rollback, roll_back
 from cluster.errors import ClusterError, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Refused

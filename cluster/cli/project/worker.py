@@ -8,10 +8,10 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import product
+from itertools import chain
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -21,18 +21,20 @@ import uvloop
 from cluster.cli.cluster_calls import Cluster, open_client, run
 from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
 from cluster.cli.project.worker_processes import LOOK_S, Supervisor
+from cluster.cli.space.code import local_classes
 from cluster.cli.standard_streams import outlive_hangups
 from cluster.client import Client
 from cluster.client.credentials import Credentials, claims_of
 from cluster.client.trust import trusted_certificates
 from cluster.client.worker_runner import WorkerPool
-from cluster.documents.deploy.project import is_project, space_paths
-from cluster.documents.typescript.building import build
+from cluster.documents.deploy.project import is_project
+from cluster.documents.execution.program import DocumentProgram
 from cluster.errors import ClusterError, InvalidName, UnknownSpace
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.ids import check_space
 from cluster.node.monitoring import queued_output
 from cluster.tools.local.connections import NamedCluster
+from cluster.tools.projects.ask_sources import may_ask
 from cluster.tools.projects.node_workers import NodeWorkers, typescript_workers
 from cluster.workers.calls import traceback_of
 from cluster.workers.function_loop import FunctionLoop, run_on
@@ -64,6 +66,24 @@ class _WorkerConfig:
     started: Callable[[], None] = lambda: None
 
 
+@dataclass(frozen=True, slots=True)
+class _Spaces:
+    """The spaces that a worker may serve, each with its class if that is known."""
+
+    classes: Mapping[str, DocumentProgram | None]
+
+    def asking(self, functions: Sequence[Function[..., Any]] = ()) -> tuple[str, ...]:
+        """Return the spaces that may ask one of these functions, or by default any function.
+
+        If there are none, the asks must come from other code than this project's, so all are returned.
+        """
+        types = [function.takes for function in functions] or [None]
+        found = [
+            space for space, program in self.classes.items() if program is None or any(may_ask(program, each) for each in types)
+        ]
+        return tuple(found or self.classes)
+
+
 @command
 def worker(
     cluster: Cluster,
@@ -72,7 +92,7 @@ def worker(
         list[str] | None,
         typer.Option(
             "--space",
-            help="Space to serve. Can be repeated. Default: the spaces of the document classes in the directory.",
+            help="Space to serve. Can be repeated. Default: the spaces in the directory that may ask the functions.",
             metavar="NAME",
         ),
     ] = None,
@@ -145,6 +165,8 @@ async def _work(order: _WorkerConfig) -> None:
     """Answer asks until the process is signaled to stop. Raises CommandFailed."""
     queued_output.install()  # before the project's modules are loaded, which may keep references to the streams
     project, spaces = _load_workers(order)
+    file = typescript_workers(order.path)
+    node_spaces = spaces.asking() if file else ()
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
@@ -158,11 +180,10 @@ async def _work(order: _WorkerConfig) -> None:
     def announce_functions(functions: Mapping[str, str]) -> None:
         order.started()
         if order.first:
-            _tell_typescript(spaces, functions)
+            _tell_typescript(node_spaces, functions)
 
-    principals: dict[str, list[Function[..., Any]]] = {}
-    for function in project.functions:
-        principals.setdefault(function.principal, []).append(function)
+    principals = _by_principal(project)
+    served = {principal: spaces.asking(functions) for principal, functions in principals.items()}
     async with contextlib.AsyncExitStack() as stack:
         loops = {}
         for principal in principals:
@@ -176,25 +197,26 @@ async def _work(order: _WorkerConfig) -> None:
         async def serve() -> None:
             clients = {each: await pool_stack.enter_async_context(_client_of(order.access, each)) for each in principals}
             pool_stack.push_async_callback(working.stop, GRACE_S)
-            for principal, space in product(principals, spaces):
-                working.serve(clients[principal], space, principals[principal], loops[principal])
+            for principal, functions in principals.items():
+                for space in served[principal]:
+                    working.serve(clients[principal], space, functions, loops[principal])
 
         await run_on(pool_loop, serve)
 
         node = None
-        if file := typescript_workers(order.path):
+        if file:
             if not principals:
                 client = await stack.enter_async_context(open_client(order.access))
             node_workers = NodeWorkers(
-                file, spaces, order.concurrency, partial(_access, order.access), announce_functions, report
+                file, node_spaces, order.concurrency, partial(_access, order.access), announce_functions, report
             )
             node = asyncio.ensure_future(node_workers.run(stop))
             node.add_done_callback(lambda _: stop.set())
         else:
             order.started()
         if order.first:
-            _tell(project, spaces)
-            stack.callback(asyncio.ensure_future(_tell_missing(client, spaces, report)).cancel)
+            _tell(project, served)
+            stack.callback(asyncio.ensure_future(_tell_missing(client, chain(node_spaces, *served.values()), report)).cancel)
         while not stop.is_set() and order.parent in (0, os.getppid()):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_S)
@@ -225,7 +247,7 @@ def _stop(stop: asyncio.Event, number: int) -> None:
     stop.set()
 
 
-def _load_workers(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
+def _load_workers(order: _WorkerConfig) -> tuple[Project, _Spaces]:
     typescript = typescript_workers(order.path)
     try:
         project = Project((), ()) if typescript == order.path else load(order.path)
@@ -233,12 +255,12 @@ def _load_workers(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
         message = str(error) if type(error) is ValueError else traceback_of(error)
         raise WrongUsage(message, state="no function runs") from None
 
-    spaces = order.spaces or project.spaces
+    spaces: dict[str, DocumentProgram | None] = dict.fromkeys(order.spaces or project.spaces)
     root = typescript.parent if typescript else order.path
-    if not order.spaces and (is_project(root) or (typescript and not spaces)):
+    if not order.spaces and (is_project(root) or (root / "__init__.py").is_file() or (typescript and not spaces)):
         try:
-            spaces = tuple(dict.fromkeys((*spaces, *_declared_spaces(root))))
-        except (ClusterError, OSError) as error:
+            spaces |= {each.space: each.program for each in local_classes(root)}
+        except (ClusterError, CommandFailed) as error:
             if not spaces:  # a worker's image may lack what it takes to build the other documents
                 raise WrongUsage(f"cannot determine the space to serve: {error}", next_step="name it: --space shop") from None
 
@@ -248,17 +270,14 @@ def _load_workers(order: _WorkerConfig) -> tuple[Project, tuple[str, ...]]:
         raise WrongUsage(
             f"cannot determine the space to serve: {order.path} has no document classes", next_step="name it: --space shop"
         )
-    return project, spaces
+    return project, _Spaces(spaces)
 
 
-def _declared_spaces(project: Path) -> tuple[str, ...]:
-    """Return the spaces to which `moot deploy` may have deployed a project. Raises ClusterError or OSError."""
-    from cluster.cli.space.code import load as load_document
-    from cluster.simulate import project as described
-
-    for path in space_paths(project):
-        build(path)
-    return tuple(each.space for each in described.Project.read(project).classes(load_document, lambda *_: True))
+def _by_principal(project: Project) -> dict[str, list[Function[..., Any]]]:
+    found: dict[str, list[Function[..., Any]]] = {}
+    for function in project.functions:
+        found.setdefault(function.principal, []).append(function)
+    return found
 
 
 def _tell_typescript(spaces: tuple[str, ...], functions: Mapping[str, str]) -> None:
@@ -266,9 +285,9 @@ def _tell_typescript(spaces: tuple[str, ...], functions: Mapping[str, str]) -> N
         _tell_function(name, principal, "requests", spaces)
 
 
-def _tell(project: Project, spaces: tuple[str, ...]) -> None:
+def _tell(project: Project, served: Mapping[str, tuple[str, ...]]) -> None:
     for function in project.functions:
-        _tell_function(function.name, function.principal, function.takes.name, spaces)
+        _tell_function(function.name, function.principal, function.takes.name, served[function.principal])
 
 
 def _tell_function(name: str, principal: str, takes: str, spaces: tuple[str, ...]) -> None:
@@ -279,9 +298,9 @@ def _tell_function(name: str, principal: str, takes: str, spaces: tuple[str, ...
     sys.stdout.flush()
 
 
-async def _tell_missing(client: Client, spaces: tuple[str, ...], report: Callable[[str], None]) -> None:
+async def _tell_missing(client: Client, spaces: Iterable[str], report: Callable[[str], None]) -> None:
     """Warn about spaces that are not deployed. If a space name is wrong, the functions would wait indefinitely."""
-    for space in spaces:
+    for space in dict.fromkeys(spaces):
         try:
             await client.admin("GetSpace", space=space)
         except UnknownSpace:

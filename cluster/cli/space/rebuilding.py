@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, document_and_class, own_files, pack
-from cluster.documents.deploy.project import PIN, nearest_with
+from cluster.documents.deploy.project import PIN, nearest_with, split_class
 from cluster.documents.http.static_files import IMMUTABLE_FILE, WELL_KNOWN
 from cluster.documents.typescript.building import is_typescript, run_build, script_command
 from cluster.documents.typescript.installed import nearest_package
@@ -57,6 +57,7 @@ def _build_commands(path: Path) -> list[list[str]]:
     """Return the commands that may have built a project. The current one is last, because its output stays."""
     if not is_typescript(path):
         return [[]]
+    path, _ = split_class(path)
     command = script_command(path, nearest_package(path))
     description = nearest_with(PIN, path)
     pin = [] if description is None else [str(description.members[PIN])]

@@ -11,6 +11,7 @@ from cluster.cli.space.code import load
 from cluster.cli.space.deploy import CodePath
 from cluster.cli.space.rebuilding import file_selections, in_every_format
 from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.project import space_paths
 from cluster.errors import InvalidBundle
 from cluster.foundation.command_errors import WrongUsage
 from cluster.tools.admin.restore_code import restore_bundles
@@ -29,7 +30,7 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
     Example: moot space restore-code guestbook.py
     """
     try:
-        selections = file_selections(file)
+        selections = [files for path in space_paths(file) for files in file_selections(path)]
     except OSError as error:
         raise WrongUsage(f"cannot read {file}: {error.strerror}", state="nothing was restored") from None
 
@@ -43,9 +44,11 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
 
 def _entries(files: Bundle) -> set[str]:
     """Return the entries by which a deployment may have named the document classes."""
-    from cluster.simulate.importing import each_class
+    from cluster.simulate.importing import each_class, entry_of
 
     for stamped in in_every_format(files):
         with suppress(InvalidBundle):  # a later format may reject code that an earlier one accepts
-            return {files.entry, *(bundle.entry for bundle, _ in each_class(stamped, load))}
+            classes = each_class(stamped, load)
+            others = (entry_of(cls) for _, program in classes for cls in program.declaration.documents)
+            return {files.entry, *(bundle.entry for bundle, _ in classes), *others}
     return {files.entry}

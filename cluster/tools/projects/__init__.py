@@ -6,6 +6,7 @@ installed_from.py     the requirement with which a new project installs this Moo
 page_build.py         runs the script that builds a project's pages
 compilers.py          the commands that compile source code to WebAssembly
 javascript_module.py  merges the output of the JavaScript compiler into one module
+ask_sources.py        finds the classes whose asks a worker function may receive
 node_workers.py       runs a project's workers.ts in Node.js
 npm_package.py        writes the browser client as an npm package
 """

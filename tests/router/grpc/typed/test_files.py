@@ -118,4 +118,4 @@ def test_the_cli_writes_the_file_from_python_and_webassembly(source, tmp_path):
     command = ("space", "schema", source, "--format", "proto")
     assert "service CounterService {" in called(*command, "--space", "counter", cwd=tmp_path).out
     assert "no typed gRPC service" in called(*command, "--space", "cluster", cwd=tmp_path).err
-    assert "Draft" in called(*command, cwd=tmp_path).err, "the file's name is not a valid space"
+    assert "package draft" not in called(*command, cwd=tmp_path).out.lower(), "the class determines the space"
