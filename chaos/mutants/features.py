@@ -16,6 +16,7 @@ from cluster.documents.handlers.flows.values import VariableEncoder
 from cluster.documents.handlers.links import DocumentLinks, Update
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.runtime import Emission, ItemId
+from cluster.node.core.clients.feeds import MergedChanges
 from cluster.node.core.clients.partial_results import PartialResults
 from cluster.node.core.clients.tallies import _Sum
 from cluster.router.grpc.worker_leases import Worker
@@ -154,6 +155,11 @@ def row_copied(patch: Patch) -> None:
 @mutant("a feed's cursor stays valid when a deployment changes which documents are withheld", only("score"), checker="feeds")
 def cursor_ignores_masking(patch: Patch) -> None:
     patch.set(Feed, "basis", lambda feed, timeline, census, lacking: timeline)
+
+
+@mutant("a feed says that it has caught up although a shard has more changes", only("score"), checker="feeds")
+def feed_catches_up_early(patch: Patch) -> None:
+    original = patch.set(MergedChanges, "result", lambda merged: original(merged) | {"more": False})
 
 
 @mutant("an index keeps the words and rows that a document no longer has", only("score"), checker="indexes")

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, Bundle, document_and_class, own_files, pack
+from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN, MARKER, Bundle, document_and_class, own_files, pack
 from cluster.documents.deploy.project import PIN, nearest_with, split_class
 from cluster.documents.http.static_files import IMMUTABLE_FILE, WELL_KNOWN
 from cluster.documents.typescript.building import is_typescript, run_build, script_command
@@ -49,8 +49,8 @@ def file_selections(path: Path) -> list[Bundle]:
 def in_every_format(bundle: Bundle) -> Iterator[Bundle]:
     """Yield the same files in each format, with and without a marker, the newest first."""
     for format in range(FORMAT, FORMAT_MIN - 1, -1):
-        yield replace(bundle, format=format, marker=f"0.{format}".encode())
-        yield replace(bundle, format=format, marker=None)
+        for marker in dict.fromkeys((f"0.{format}".encode(), MARKER, None)):
+            yield replace(bundle, format=format, marker=marker)
 
 
 def _build_commands(path: Path) -> list[list[str]]:

@@ -19,6 +19,7 @@ from cluster.simulate.project import Project
 from cluster.workers.loading import forget
 from tests.cli.stub_cluster import StubCluster
 from tests.cli.terminal import called
+from tests.documents.typescript.project import needs_node, project, with_packages
 
 HEAD = (
     "from datetime import timedelta\nfrom moot import Command, Document, Maybe, Record, anyone, on\nHOUR = timedelta(hours=1)\n"
@@ -111,6 +112,17 @@ def test_a_tool_selects_any_class_of_a_project_in_its_declared_space(depot, tool
 @pytest.mark.parametrize("tool", ALL_CLASSES)
 def test_a_tool_finds_all_classes_of_a_project(depot, tool):
     assert sorted(ALL_CLASSES[tool]()) == sorted(CLASSES.values())
+
+
+@needs_node
+@pytest.mark.extended
+def test_a_class_in_typescript_is_built_and_found_like_any_other(depot):
+    pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
+    source = 'import * as m from "moot-client/document";\nexport const Tally = m.document({ gate: m.anyone, state: {} });'
+    project(with_packages(depot), "tally", source)
+    (depot / "pyproject.toml").write_text('[tool.moot]\ndocument = "depot:Parcel"\nspaces = ["tally", "office.py"]')
+    assert ONE_CLASS["schema proto"](".:Tally") == "tally"
+    assert sorted(ALL_CLASSES["schema proto"]()) == sorted([*CLASSES.values(), "tally"])
 
 
 def test_the_code_of_every_space_of_a_project_can_be_restored(depot, monkeypatch):
