@@ -123,12 +123,14 @@ def leader_of(world: World, key: str) -> SimulatedNode:
 class Worker:
     """A fake gateway of a worker, as one shard sees it."""
 
-    def __init__(self, world: World, client: Client, who: str = "bob", space: str = "clock") -> None:
-        self.world, self.client, self.who, self.space = world, client, who, space
+    def __init__(self, world: World, client: Client, who: str = "bob", space: str = "clock", key: str = "") -> None:
+        self.world, self.client, self.who, self.space, self.key = world, client, who, space, key
         self.shard = client.node.core.routing.shard_of(space, "a")
 
     def order(self, **order: Any) -> int:
-        operation = Operation(next(NUMBERS), Kind.WORK, self.space, "", f"{self.who}@acme", payload=msgspec.json.encode(order))
+        payload = msgspec.json.encode(order)
+        operation = Operation(next(NUMBERS), Kind.WORK, self.space, self.key, f"{self.who}@acme", payload=payload)
+        operation.waits = int(bool(self.key) and "wait" in order)
         self.client.node.core.clients.streams.submit_to(self.client.number, ShardId(self.shard), operation, self.world.now_ms)
         return operation.id
 

@@ -100,6 +100,9 @@ class Documents(FakeCache):
         asking = self._saved(lambda live: live.id.space == space and principal in live.instance.pending.asked)
         return self._page([name.key for name in asking], after, limit)
 
+    def is_asking(self, space, key, principal):
+        return key in self.asking(space, principal, "", len(self.all))
+
     def list_connected(self, after, limit):
         return self._page(map(checkpoint_name, self._saved(lambda live: live.instance.connections)), after, limit)
 

@@ -88,8 +88,8 @@ class Leader:
     def answer(self, ask):
         del self.documents.all["shop", ask[0]].instance.pending.open[ask]
 
-    def build(self, who=MAILER, **order):
-        return Operation(next(self.numbers), Kind.WORK, "shop", "", who, payload=msgspec.json.encode(order))
+    def build(self, who=MAILER, key="", **order):
+        return Operation(next(self.numbers), Kind.WORK, "shop", key, who, payload=msgspec.json.encode(order))
 
     def send(self, stream=ONE, **order):
         """Return the work, the failure, or None if the worker waits."""
