@@ -34,7 +34,7 @@ LONGER = {
     "client/connection/driver.py:Connection.__init__": 79,
     "documents/declaration/aggregates.py:read_aggregates": 78,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
-    "documents/deploy/analysis.py:analyse": 99,
+    "documents/deploy/analysis.py:analyse": 96,
     "node/admin/spaces/documents.py:read_history": 75,
     "node/admin/status.py:get_status": 99,
     "node/assembly/gateway.py:build_gateway": 84,

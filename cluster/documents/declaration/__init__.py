@@ -18,7 +18,6 @@ presence.py         Presence fields: ephemeral values that connections share
 sent_tables.py      detects tables in the types of messages and results
 type_sizes.py       rejects types that expand to too many parts
 schema.py           the JSON Schema of a class, for clients and generated stubs
-query_schema.py     the part of that schema that describes aggregates, indexes and scoped measures
 compatibility.py    compares two versions of a class and determines what needs an upgrade hook
 renames.py          follows the names of fields across several versions, backward and forward
 audience.py         finds the fields that more viewers may see after a change of code

@@ -88,7 +88,9 @@ class _Asks:
         request = _Request(kind, scope.module, call.lineno, remedy)
 
         if (step := self._index.step_of(scope.module, call)) and scope.receiver:
-            return "" if self._kinds.is_foreign(ast.Name(scope.receiver.arg), scope) else step, request
+            if self._kinds.is_foreign(ast.Name(scope.receiver.arg), scope):
+                return "", request
+            return step, request
         then = given.get("then")
         if not isinstance(then, ast.Attribute):
             return None
@@ -107,7 +109,9 @@ class _Asks:
         """Yield the other places that may read a handler without calling it."""
         for attribute in dict.fromkeys(name for base in self._declaration.cls.__mro__ for name in vars(base)):
             handler = self._handler_named(attribute)
-            for use in self._index.uses.get(attribute, ()) if handler else ():
+            if not handler:
+                continue
+            for use in self._index.uses.get(attribute, ()):
                 if use.call or use.node in self._named or self._kinds.is_foreign(use.node.value, use.scope):
                     continue
                 owner = self._kinds.of(use.node.value, use.scope)
