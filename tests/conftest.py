@@ -17,8 +17,10 @@ import pytest
 from hypothesis.strategies import text
 
 pytest_plugins = [
+    "tests.harness.analyses",
     "tests.harness.examples",
     "tests.harness.fuzz_round",
+    "tests.harness.large_stack",
     "tests.harness.orphans",
     "tests.harness.tiers",
     "tests.harness.timeouts",

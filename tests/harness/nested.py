@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 from tests.seeds import FUZZ_SEED
 
 ROOT = Path(__file__).parents[2]
-PLUGINS = ("examples", "fuzz_round", "orphans", "tiers", "timeouts", "workers")
+PLUGINS = ("examples", "fuzz_round", "large_stack", "orphans", "tiers", "timeouts", "workers")
 CONFIGURATION = """
 [pytest]
 addopts = --import-mode=importlib --strict-markers --junitxml=report.xml
