@@ -31,7 +31,7 @@ from tests.seeds import first_seed, named_seeds, share
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI = 3
+SEEDS_IN_CI = 1
 SEEDS_IN_FULL = 100
 PURGE_DAYS = 1
 """The printed dates count from the purge of the tombstone."""

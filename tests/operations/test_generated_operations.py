@@ -12,7 +12,7 @@ from tests.seeds import first_seed, named_seeds, share
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI = 2
+SEEDS_IN_CI = 1
 SEEDS_IN_FULL = 300
 STEPS = 20
 

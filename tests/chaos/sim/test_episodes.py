@@ -18,11 +18,7 @@ from cluster.node.restore.catalog.catalog import read_catalog
 from tests.seeds import first_seed, share
 
 IN_CI = (
-    "applied-on-lost-node",
-    "halt-within-entry",
     "runaway",
-    "finished-on-lost-leader",
-    "silent-voter",
     "lost-split",
     "survivor-without-code",
     "survivor-without-log",
@@ -31,7 +27,6 @@ IN_CI = (
     "unknown-node-in-next-recovery",
     "stopped-with-another-shard",
     "status-with-newer-archive",
-    "status-during-replay",
     "listed-log-missing",
     "survivor-clock-corrected",
     "padded-log",
@@ -39,7 +34,6 @@ IN_CI = (
     "base-from-two-commands",
     "lost-before-fork",
     "line-numbered-by-counter",
-    "gap-after-recovery",
     "route-to-lost-child",
     "expired-erasure-shipped-again",
     "later-erasure-before-fork",

@@ -33,7 +33,7 @@ from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 from tests.chaos.sim.scenarios import cluster, make_leader
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SHARD = ShardId(1)
 

@@ -20,7 +20,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.storage.engine import Family
 from tests.chaos.sim.scenarios import SMALL
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SHARD = ShardId(1)
 

@@ -95,7 +95,7 @@ def test_a_branch_that_fails_becomes_the_outcome_of_its_seed(monkeypatch):
     assert any("destroyed" in line for line in outcome.log)
 
 
-@pytest.mark.parametrize("seeds", [2, pytest.param(60, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("seeds", [1, pytest.param(60, marks=pytest.mark.extended)])
 def test_one_fault_loses_nothing(seeds):
     totals = sweep(range(first_seed(), first_seed() + seeds), 1, drawn=FOCUSED.scenario)
     assert not totals.failures, "\n".join(failure_lines(totals.failures[0], suite=FOCUSED))

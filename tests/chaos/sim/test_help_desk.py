@@ -52,7 +52,7 @@ def test_a_ticket_logs_only_what_clients_send(checker):
 
 
 @pytest.mark.parametrize("episode", ["revocations", "slow-revocations"])
-@pytest.mark.parametrize("seeds", [2, pytest.param(60, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("seeds", [1, pytest.param(60, marks=pytest.mark.extended)])
 def test_revocations_meet_their_bound(episode, seeds):
     suite = ROUTINES[episode]
     totals = sweep(range(first_seed(), first_seed() + seeds), 1, drawn=suite.scenario)

@@ -62,6 +62,7 @@ def cluster(given: Scenario) -> Iterator[World]:
         yield world
 
 
+@pytest.mark.extended
 def test_settings_need_not_overtake_a_frame_delayed_on_a_slow_link() -> None:
     """Frames keep their order, so one that drew a long delay before healing holds up its lane. Idle replicas are equal."""
     with cluster(scenario(LEDGER)) as world:
@@ -73,6 +74,7 @@ def test_settings_need_not_overtake_a_frame_delayed_on_a_slow_link() -> None:
         world.space_settings.count()
 
 
+@pytest.mark.extended
 def test_a_survivor_need_not_archive_a_shard_to_which_it_was_only_invited() -> None:
     archive = ArchivePlan(ArchiveConfig(every_ms=30.0), 1.0, 0.0, (), restored=True, outlived=True, late=True)
     move = OperatorTask(SAFETY_MS - 5.0, 2, 0, 0, handover=False)
@@ -81,6 +83,7 @@ def test_a_survivor_need_not_archive_a_shard_to_which_it_was_only_invited() -> N
     assert outcome.marks["archive_lines_begun"] == 1
 
 
+@pytest.mark.extended
 def test_setting_clocks_for_a_joining_node_is_not_reported_as_early_deletion() -> None:
     story = draw_story(Streams(1), MembershipScenario.REPLACE)
     assert story is not None
@@ -93,6 +96,7 @@ def test_setting_clocks_for_a_joining_node_is_not_reported_as_early_deletion() -
     assert outcome.marks["histories_cut"]
 
 
+@pytest.mark.extended
 def test_the_run_waits_for_the_write_after_a_long_idle_period() -> None:
     work = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
     with cluster(scenario(work)) as world:
@@ -104,6 +108,7 @@ def test_the_run_waits_for_the_write_after_a_long_idle_period() -> None:
         assert [view["number"] for view in world.live_pages.documents().values()] == [1_000_000]
 
 
+@pytest.mark.extended
 def test_a_live_page_may_lose_the_document_that_the_operator_erases() -> None:
     work = ScheduledOperation(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
     with cluster(scenario(work)) as world:
@@ -128,6 +133,7 @@ def test_pages_at_both_followers_are_steered() -> None:
         assert world.marks["pages_steered"] == 2
 
 
+@pytest.mark.extended
 def test_an_overloaded_leader_stays_busy_although_a_site_had_disabled_pipelining() -> None:
     limits = replace(resized(SMALL, 5), replication_factor=5, sync_ms=6.0, notice_after_ms=50.0, standby_delay_ms=10.0)
     with cluster(scenario(limits=limits, overload=True)) as world:

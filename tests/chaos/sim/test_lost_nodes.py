@@ -23,7 +23,7 @@ from cluster.shard.map.nodes import MembershipState
 from cluster.shard.placement.rules import PlacementRules
 from tests.chaos.sim.scenarios import SMALL
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 SHARD = ShardId(1)
 ROUNDS_MS = 3_000.0

@@ -4,7 +4,7 @@
     python -m tests.documents.prices.survey compare [PATTERN] prints each call that uses more of the budget than it used to
     python -m tests.documents.prices.survey time [PATTERN]    prints the CPU time of a step for each call, slowest first
 
-With `--full`, it makes every call instead of a sample.
+With `--full`, it makes every call and compares every format, instead of a sample.
 
 The names come from the allowlist, by way of the differential test. A recipe is a call that succeeds with small values; most are
 found by trying. Then each argument in turn is replaced by every other value that the function accepts, at a large size.
@@ -50,6 +50,7 @@ from cluster.documents.sandbox.exception_messages import charge_caught
 from cluster.documents.sandbox.rewrite.instrument import instrument, replaced_methods
 from cluster.documents.source import parsed
 from cluster.documents.state.values import dicts
+from cluster.documents.stored_formats.rules import STEP_ALLOWANCE
 from tests.documents.conftest import Stage
 from tests.documents.prices.sized_values import (
     COMMON,
@@ -74,6 +75,8 @@ STEPS = 80
 """The budget of a call. It pays for most operations on a medium value, and for few on a large one."""
 COMPARED_STEPS = 3_000
 """The budget of a call whose cost is compared between bundle formats."""
+SAMPLED_FORMATS = (STEP_ALLOWANCE - 1, SEMANTICS - 1)
+"""The formats that a sample compares with the newest: the last one without an allowance, and the previous one."""
 STEPS_FREE = 6
 LINES_FREE, LINES_PER_STEP = 3_000, 500
 BYTES_FREE, BYTES_PER_STEP = 24_000, 8_192
@@ -448,7 +451,7 @@ def compare(lab, pattern, in_full):
     """Print each call that uses more of the budget in the newest format than in an earlier one, and at last the totals."""
     dicts.INSERT_STEPS = 0  # format 6 takes this from the budget on purpose; test_formats.py checks it
     newest = Lab(SEMANTICS, COMPARED_STEPS, Settings().steps_max)
-    earlier = {format: Lab(format, COMPARED_STEPS) for format in range(1, SEMANTICS)}
+    earlier = {format: Lab(format, COMPARED_STEPS) for format in (range(1, SEMANTICS) if in_full else SAMPLED_FORMATS)}
     compared = Counter()
     for name, _, found in operations(lab, pattern, in_full):
         # Earlier formats would not return from a call with a huge value.

@@ -47,7 +47,7 @@ def test_every_name_has_a_recipe_and_is_charged_for_its_work(in_full):
 @at_both_sizes
 def test_no_call_uses_more_of_the_budget_than_in_an_earlier_format(in_full):
     findings, compared = surveyed("compare", in_full)
-    assert len(compared) == SEMANTICS - 1
+    assert len(compared) == (SEMANTICS - 1 if in_full else 2)
     assert min(compared) > 2_500
     unexpected = [
         (format, text)

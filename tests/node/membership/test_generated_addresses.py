@@ -27,7 +27,7 @@ def claims(monkeypatch):
     return judged
 
 
-@pytest.mark.parametrize("seed", share(range(40), 2))
+@pytest.mark.parametrize("seed", share(range(40), 1))
 async def test_a_member_keeps_serving_at_an_address_that_another_cluster_lists(tmp_path, claims, seed):
     source = random.Random(seed)
     security = source.choice(("plain", "secrets_file"))

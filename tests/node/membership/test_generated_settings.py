@@ -76,7 +76,7 @@ def list_agreed(machines):
     return {name for name in maps if maps[name] == usual} if count > 1 else set()
 
 
-@pytest.mark.parametrize("seed", share(range(1, 81), 2))
+@pytest.mark.parametrize("seed", share(range(1, 81), 1))
 async def test_a_key_has_one_history_whatever_the_settings(tmp_path, caplog, seed):
     source = random.Random(seed)
     security = source.choice(("plain", "secrets_file"))

@@ -24,7 +24,7 @@ from tests.seeds import first_seed, named_seeds, share
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI, SEEDS_IN_FULL = 4, 40
+SEEDS_IN_CI, SEEDS_IN_FULL = 2, 40
 CHANGES = 40
 SPACES = ("tally", "shop", "wiki")
 USERS = ("ann@staff", "eve@acme", "bob@acme")

@@ -47,6 +47,7 @@ def test_every_release_has_recorded_its_histories() -> None:
     assert wanted <= {path.name for path in recordings.replayable()}, "run python -m tests.upgrade.histories.record"
 
 
+@pytest.mark.extended
 def test_the_histories_take_the_old_side_of_nearly_all_branches() -> None:
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-m", "tests.upgrade.histories.measurement"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
