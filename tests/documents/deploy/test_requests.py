@@ -8,9 +8,11 @@ from textwrap import indent
 
 import pytest
 
+from cluster.cli.space.check import _warnings
 from cluster.documents.deploy.bundle import Bundle, from_path, from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.requests import kinds
+from cluster.documents.deploy.warnings.notices import Harmless
 from cluster.tools.stubs.python import python_stub
 from cluster.tools.stubs.typescript import typescript_stub
 
@@ -141,6 +143,11 @@ def test_each_ask_of_a_flow_has_its_own_record():
     assert requests == {"done": "Order", "buy.paid": "Order", "buy.all": "Refund", "buy.all+2": "Order"}
     assert f":{HEAD.count(chr(10)) + 6}: the type of the request for buy.vague is unknown" in warning
     assert "`request: Order = ...`" in warning
+
+
+def test_a_deployment_gives_the_warning():
+    program = BundleLoader().load(from_source(HEAD + method(ask("self.orders[0]"))).encode())
+    assert [each.kind for each in _warnings(program, "shop")] == [Harmless.UNTYPED_REQUEST]
 
 
 def test_a_name_that_two_modules_define_means_the_imported_class(tmp_path):
