@@ -445,6 +445,9 @@ class WorkStream(Stream):
     def peer(self) -> str:
         return "sim"
 
+    def expect_silence(self) -> None:
+        """Do nothing: the stream has no keepalive."""
+
     async def read(self) -> Any:
         assert self._news is not None, "it is served"
         while not self._requests:

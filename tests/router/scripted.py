@@ -81,7 +81,7 @@ def build_port(backend, identity=None, dependencies=None, **limits):
 class Call:
     """A gRPC call. Its client reads responses only while `reading` is set."""
 
-    remaining_ms, unsent_bytes, outcome, is_proven = None, 1 << 30, None, False
+    remaining_ms, unsent_bytes, outcome, is_proven, expects_silence = None, 1 << 30, None, False, False
 
     def __init__(self, *requests, metadata=ALICE):
         self.metadata, self.written, self.requests, self.reading = metadata, [], asyncio.Queue(), asyncio.Event()
@@ -99,6 +99,9 @@ class Call:
 
     def peer(self):
         return PEER
+
+    def expect_silence(self):
+        self.expects_silence = True
 
     async def send(self, request):
         self.requests.put_nowait(request)

@@ -36,7 +36,8 @@ class Http2Limits:
     the server has sent it nothing in between. After more than `ping_strikes_max` strikes, the peer gets GOAWAY with
     `too_many_pings`. The server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within
     `keepalive_timeout_ms`. These two timeouts are short, because a document considers a hung viewer to be connected until both
-    have expired. A peer that is still reading earlier output gets more time to answer the ping.
+    have expired. A peer that is still reading earlier output gets more time to answer the ping. If all calls of a connection
+    expect silence, as those of devices do, the ping waits for `rest_ms` instead, or until the server has sent a message.
     """
 
     streams_max: int = 1024
@@ -57,6 +58,7 @@ class Http2Limits:
     ping_strikes_max: int = 2
     keepalive_ms: int = 5_000
     keepalive_timeout_ms: int = 6_000
+    rest_ms: int = 60_000
 
 
 OF_CLIENTS: Final = Http2Limits(

@@ -52,6 +52,9 @@ class WebSocketWork:
         """See WorkStream."""
         return self._peer
 
+    def expect_silence(self) -> None:
+        """Do nothing: the WebSocket has its own keepalive."""
+
     async def read(self) -> wire.WorkRequest | None:
         """See WorkStream."""
         return await self._requests.get()

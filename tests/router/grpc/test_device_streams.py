@@ -50,6 +50,7 @@ async def test_an_idle_device_sends_one_operation_in_an_hour():
     device = Device()
     await advance(3_600_000)
     assert [order for _, _, order in device.backend.orders] == [{"wait": True}]
+    assert device.call.expects_silence
 
 
 async def test_devices_spread_their_retries_and_slow_down_while_their_shard_has_no_leader():
@@ -120,3 +121,4 @@ async def test_other_workers_send_only_what_leaders_of_the_previous_release_acce
     device = Device("", is_silent=False, protocol=PROTOCOL_VERSION - 1)
     await device.lease("x")
     assert {field for _, _, order in device.backend.orders for field in order} <= {"wait", "take", "lease_ms"}
+    assert not device.call.expects_silence

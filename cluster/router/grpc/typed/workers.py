@@ -32,6 +32,10 @@ class WorkCall:
         """See `WorkStream`."""
         return self._call.peer()
 
+    def expect_silence(self) -> None:
+        """See `WorkStream`."""
+        self._call.expect_silence()
+
     async def read(self) -> wire.WorkRequest | None:
         """See `WorkStream`."""
         message = self._first
