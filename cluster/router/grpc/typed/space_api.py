@@ -138,7 +138,7 @@ class SpaceApi:
             KEY._replace(comment="The document's key. Only `data` is read from later messages."),
             Field("media_type", 2, STRING),
             Field("size", 3, UINT, comment="If set, a file that is too large is rejected before its first byte."),
-            Field("data", 4, BYTES, comment="The next bytes. Send about 256 KiB at a time."),
+            Field("data", 4, BYTES, comment="The next bytes, at most 1 MiB."),
         ]
         comment = "Uploads a file, and returns the Blob to pass to a handler."
         self._add_plain(MethodKind.UPLOAD, part, [Field("blob", 2, blob)], comment)

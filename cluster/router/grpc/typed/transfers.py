@@ -24,80 +24,77 @@ from cluster.router.http.files import HttpFiles
 from cluster.router.http.upload_body import UploadBody
 from cluster.router.port_state import PortState
 from cluster.router.sessions import codec
+from cluster.router.sessions.unary import UnaryCalls
 
 
-class Transfers:
-    """The typed uploads and downloads of a gateway."""
+class Upload:
+    """One `Upload` call. first: its first message, which has been read. Raises RejectedError."""
 
-    def __init__(self, port: PortState) -> None:
-        self._port = port
-        self._files = HttpFiles(port.unary, port.unfinished)
-
-    async def upload(self, translator: Translator, rpc: Rpc, space: str, first: Any, caller: Caller, call: Call) -> None:
-        """Receive a file, and respond with its `Blob`. first: the first message. Raises ClusterError or FailedCall."""
+    def __init__(self, port: PortState, translator: Translator, rpc: Rpc, space: str, call: Call, first: Any) -> None:
         check_key(first.key)
         try:
-            media_type = normalize_media_type(first.media_type)
+            self._media_type = normalize_media_type(first.media_type)
         except ValueError as error:
             raise InvalidRequest(f"media_type: {error}") from None
 
-        size = first.size or None
-        body = UploadBody({"content-length": str(size)} if size else {}, _Parts(translator, rpc, first, call).receive)
-        stranger = None if has_account(self._port.identity, caller) else _client_of(call)
-        blob = await self._files.upload(DocumentId(space, first.key), caller.principal, size, body, stranger)
-        await call.write(translator.uploaded(rpc, blob | {"media_type": media_type}))
-
-    async def download(self, translator: Translator, rpc: Rpc, operation: Operation, call: Call) -> None:
-        """Send the blob that an operation reads. Raises ClusterError or FailedCall."""
-        response = translator.classes[rpc.response.name]
-        reply = await self._run(copy(operation), call)
-        blob = codec.shown_blob(reply.payload)
-        if isinstance(blob, codec.BlobReply):
-            await call.write(response(media_type=blob.media_type, size=len(blob.data), data=blob.data).SerializeToString())
-            return
-
-        if operation.consistency != Consistency.LINEARIZABLE:  # a replica that lags behind the first may lack the file
-            operation.consistency = Consistency.AT_LEAST.value
-            operation.epoch = reply.epoch
-            operation.index = reply.index
-        for number, _ in enumerate(range(0, blob.size, BLOB_BYTES_MAX), 1):
-            part = copy(operation)
-            part.channel = f"{operation.channel}/{number}"
-            data, _ = codec.blob_of((await self._run(part, call)).payload)
-            await call.write(response(media_type=blob.media_type, size=blob.size, data=data).SerializeToString())
-
-    async def _run(self, operation: Operation, call: Call) -> Reply:
-        unary = self._port.unary
-        result = await unary.run(operation, call.remaining_ms, parent=unary.traceparent_of(call.headers.items()))
-        if isinstance(result, Failure):
-            raise FailedCall(result)
-        return result
-
-
-class _Parts:
-    """The messages of an upload, as the ASGI events that `UploadBody` reads."""
-
-    def __init__(self, translator: Translator, rpc: Rpc, first: Any, call: Call) -> None:
+        self._port = port
         self._translator = translator
         self._rpc = rpc
         self._call = call
-        self._first = first
-        self._size = first.size
+        self._document = DocumentId(space, first.key)
+        self._size: int | None = first.size or None
+        self._first: bytes | None = first.data
         self._received = 0
 
-    async def receive(self) -> dict[str, Any]:
-        message = self._first
+    async def run(self, files: HttpFiles, caller: Caller) -> None:
+        """Receive the file, and respond with its `Blob`. Raises ClusterError or FailedCall."""
+        body = UploadBody({"content-length": str(self._size)} if self._size else {}, self._receive)
+        stranger = None if has_account(self._port.identity, caller) else _client_of(self._call)
+        blob = await files.upload(self._document, caller.principal, self._size, body, stranger)
+        await self._call.write(self._translator.uploaded(self._rpc, blob | {"media_type": self._media_type}))
+
+    async def _receive(self) -> dict[str, Any]:
+        """Return the next message as the ASGI event that `UploadBody` reads."""
+        data = self._first
         self._first = None
-        if message is None:
+        if data is None:
             if (encoded := await self._call.read()) is None:
                 return {"type": "http.request"}
-            message = self._translator.frame(self._rpc, encoded)
+            data = self._translator.frame(self._rpc, encoded).data
 
-        data = message.data
+        if len(data) > (bytes_max := self._port.limits.payload_bytes_max):
+            raise codec.payload_too_large(data, bytes_max)
         self._received += len(data)
         if self._size and self._received > self._size:
             raise InvalidRequest(f"the file is larger than its `size` of {self._size} bytes")
         return {"type": "http.request", "body": data, "more_body": True}
+
+
+async def download(unary: UnaryCalls, translator: Translator, rpc: Rpc, operation: Operation, call: Call) -> None:
+    """Send the blob that an operation reads. Raises ClusterError or FailedCall."""
+
+    async def read(name: str) -> Reply:
+        part = copy(operation)
+        part.channel = name
+        result = await unary.run(part, call.remaining_ms, parent=unary.traceparent_of(call.headers.items()))
+        if isinstance(result, Failure):
+            raise FailedCall(result)
+        return result
+
+    response = translator.classes[rpc.response.name]
+    reply = await read(operation.channel)
+    blob = codec.shown_blob(reply.payload)
+    if isinstance(blob, codec.BlobReply):
+        await call.write(response(media_type=blob.media_type, size=len(blob.data), data=blob.data).SerializeToString())
+        return
+
+    if operation.consistency != Consistency.LINEARIZABLE:  # a replica that lags behind the first may lack the file
+        operation.consistency = Consistency.AT_LEAST.value
+        operation.epoch = reply.epoch
+        operation.index = reply.index
+    for number, _ in enumerate(range(0, blob.size, BLOB_BYTES_MAX), 1):
+        data, _ = codec.blob_of((await read(f"{operation.channel}/{number}")).payload)
+        await call.write(response(media_type=blob.media_type, size=blob.size, data=data).SerializeToString())
 
 
 def _client_of(call: Call) -> Client:

@@ -85,5 +85,6 @@ def check_view(size: int) -> None:
     """Raise TooLarge if a view of this many bytes cannot be translated."""
     if size > VIEW_BYTES_MAX:
         raise TooLarge(
-            f"the view has {size} bytes: give its table a window, or use DocumentService", limit="typed_view_bytes_max"
+            f"the view has {size} bytes: give its table a window, ask for a smaller page, or use DocumentService",
+            limit="typed_view_bytes_max",
         )
