@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from cluster.errors import ConfigurationInvalid
+from cluster.errors import ConfigurationInvalid, Overloaded
 from cluster.foundation.session.operations import CREDIT_BYTES_MAX
 
+CROWDED_RETRY_MS = 1_000
 IDEMPOTENCY_KEY_BYTES_MAX = 64
 CLIENT_NAME_BYTES_MAX = 128
 PAGE_SIZE_DEFAULT = 100
@@ -89,3 +90,12 @@ class Limits:
             raise ConfigurationInvalid("gateway limit payload_bytes_max must be below frame_bytes_max")
         if self.outgoing_bytes_pause >= self.outgoing_bytes_max:
             raise ConfigurationInvalid("gateway limit outgoing_bytes_pause must be below outgoing_bytes_max")
+
+
+def too_many_incomplete_requests() -> Overloaded:
+    """The error for a request that exceeds the budget for incomplete requests."""
+    return Overloaded(
+        "too many incomplete requests: complete some of them, or authenticate with a token",
+        retry_after_ms=CROWDED_RETRY_MS,
+        bound="unfinished_requests",
+    )

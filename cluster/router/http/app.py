@@ -69,7 +69,7 @@ from cluster.router.auth.webhook_secrets import WebhookSecrets
 from cluster.router.calls import Identity
 from cluster.router.grpc_errors import FailedCall, internal_failure
 from cluster.router.http.files import PATH as UPLOAD_PATH
-from cluster.router.http.files import Calls, HttpFiles, Outcome
+from cluster.router.http.files import HttpFiles
 from cluster.router.http.guard import STRANGER, GuardRules, Receive, Scope, Send, client_of
 from cluster.router.http.replies import Steps, answer_of, redirect, shown_headers
 from cluster.router.http.responses.compression import Compress, Compressor
@@ -85,6 +85,7 @@ from cluster.router.http.webhooks import verified_operation, webhook_in
 from cluster.router.http.websocket_sessions import PATH as SESSION_PATH
 from cluster.router.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.router.sessions.codec import LargeBlobReply, add_operation, find_operation, shown_blob
+from cluster.router.sessions.transfers import Calls, Outcome
 
 AS: Final = "as"
 """The query parameter that names the principal, for links, which cannot set a header."""

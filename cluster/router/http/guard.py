@@ -16,13 +16,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.documents.http.response_headers import PUBLIC_FOREVER
-from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, TooLarge, Unavailable
+from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, TooLarge, Unavailable
 from cluster.foundation.http2.server.asgi import send_whole
 from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, RequestBudget
 from cluster.foundation.session.failures import failure_of
 from cluster.router.auth import audit
 from cluster.router.http import virtual_hosts
 from cluster.router.http.responses.errors import answer_to
+from cluster.router.limits import CROWDED_RETRY_MS, too_many_incomplete_requests
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -40,7 +41,6 @@ BY_ENCODING: Final = (b"vary", b"accept-encoding")
 _PUBLIC: Final = (b"cache-control", PUBLIC_FOREVER.encode())
 _OWN_POLICY: Final = (b"text/html", b"text/javascript")
 """The media types of pages and workers. A worker runs under the policy of its script instead of that of its page."""
-CROWDED_RETRY_MS: Final = 1_000
 STRANGER: Final = "moot.stranger"
 """A key in the ASGI scope: the client's connection if the caller has no account, and otherwise None."""
 _HOST_ALONE: Final = re.compile(rb"[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)+")
@@ -201,15 +201,6 @@ def note_refusal(site: Site, scope: Mapping[str, Any]) -> None:
     if site.is_secure:
         named = {name: value.decode("latin-1") for name, value in scope["headers"]}
         audit.refused_site((scope.get("client") or ("",))[0], named.get(b"origin") or named.get(b"host", ""))
-
-
-def too_many_incomplete_requests() -> Overloaded:
-    """The error for a request that exceeds the budget for incomplete requests."""
-    return Overloaded(
-        "too many incomplete requests: complete some of them, or authenticate with a token",
-        retry_after_ms=CROWDED_RETRY_MS,
-        bound="unfinished_requests",
-    )
 
 
 class Guard:

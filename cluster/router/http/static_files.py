@@ -12,13 +12,13 @@ from cluster.documents.runtime import PAGE_CHANNEL
 from cluster.errors import UnknownRoute
 from cluster.foundation.session.operations import Consistency, Failure, Kind, Operation, Reply
 from cluster.router.http.client_files import ICON
-from cluster.router.http.files import Outcome
 from cluster.router.http.guard import BY_ENCODING, Scope
 from cluster.router.http.replies import Steps, answer_of, redirect
 from cluster.router.http.responses.compression import Compress, accepts_gzip, is_compressible
 from cluster.router.http.responses.errors import NOT_FOUND, Headers, error_answer
 from cluster.router.http.responses.ranges import failed_precondition, in_part
 from cluster.router.http.virtual_hosts import HOSTED_FILE, OriginalUrl
+from cluster.router.sessions.transfers import Outcome
 from cluster.shard.model.entries import NOBODY
 
 STATIC_PATH: Final = f"/{STATIC}/"

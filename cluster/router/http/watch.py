@@ -39,9 +39,9 @@ from cluster.foundation.session.operations import Delta, Operation
 from cluster.router.auth.stream_token import OnInvalidated, StreamToken
 from cluster.router.backend import Backend
 from cluster.router.grpc_errors import FailedCall
-from cluster.router.http.guard import Receive, Scope, Send, too_many_incomplete_requests
+from cluster.router.http.guard import Receive, Scope, Send
 from cluster.router.http.responses.errors import EVENT_HEADERS, EVENTS
-from cluster.router.limits import NUMBER_MAX, Limits
+from cluster.router.limits import NUMBER_MAX, Limits, too_many_incomplete_requests
 from cluster.router.sessions import codec
 from cluster.router.sessions.delta_stream import follow
 from cluster.v1 import documents_pb2 as wire

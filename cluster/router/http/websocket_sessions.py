@@ -48,9 +48,9 @@ from cluster.router.backend import Backend
 from cluster.router.calls import Identity, has_account
 from cluster.router.grpc_errors import internal_failure
 from cluster.router.http import websocket_protocol
-from cluster.router.http.guard import Headers, Site, dialed_address, note_refusal, too_many_incomplete_requests
+from cluster.router.http.guard import Headers, Site, dialed_address, note_refusal
 from cluster.router.http.websocket_work import WebSocketWork, failure_frame
-from cluster.router.limits import Limits
+from cluster.router.limits import Limits, too_many_incomplete_requests
 from cluster.router.sessions import frames
 from cluster.router.sessions.anonymous_throttle import AnonymousSessionThrottle
 from cluster.router.sessions.session import MOVING_S, Clock, Dependencies, Session, goaway

@@ -10,8 +10,9 @@ from cluster.foundation.http2.server.request_budget import RequestBudget
 from cluster.foundation.session.failures import failure_of
 from cluster.foundation.session.operations import Consistency, Kind, Reply
 from cluster.ids import DocumentId
-from cluster.router.http.files import WINDOWS_BYTES_MAX, HttpFiles
+from cluster.router.http.files import HttpFiles
 from cluster.router.http.upload_body import UploadBody
+from cluster.router.sessions.transfers import WINDOWS_BYTES_MAX
 from cluster.shard.storage.files import PART_BYTES
 
 ROUND_TRIP_S = 0.1

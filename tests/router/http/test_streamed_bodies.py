@@ -11,10 +11,11 @@ import pytest
 from cluster.foundation.http2.server.request_budget import ClientQuota, RequestBudget
 from cluster.foundation.session.operations import Consistency, Delta, Emitted, Failure, Reply
 from cluster.router.auth.identity import InsecureHeader
-from cluster.router.http import files, upload_body, watch
+from cluster.router.http import files, watch
 from cluster.router.http.app import HttpEdge
 from cluster.router.http.guard import STRANGER
 from cluster.router.limits import Limits
+from cluster.router.sessions import transfers
 from tests.router.scripted import CLIENT, Backend, Exchange, advance, expect_after
 
 DATA, GONE = b"0123456789", Failure("FILE_GONE", "", False, "no")
@@ -48,7 +49,7 @@ class Node(Backend):
 
 @pytest.fixture
 def node(monkeypatch):
-    for module, name in ((files, "PART_BYTES"), (files, "BLOB_BYTES_MAX"), (upload_body, "PART_BYTES")):
+    for module, name in ((files, "PART_BYTES"), (transfers, "BLOB_BYTES_MAX"), (transfers, "PART_BYTES")):
         monkeypatch.setattr(module, name, 4)
     monkeypatch.setattr(files, "SENT_BYTES", 3)
     yield (node := Node())
@@ -83,7 +84,7 @@ async def test_an_upload_holds_one_chunk_until_it_stalls_and_a_denied_one_is_not
     await advance()
     upload = await node.request(UPLOAD, "POST", [DATA[:9]], ends=False, content_length="11")
     assert (node.budget.held_bytes, node.budget.requests.all) == (3, 1)
-    await advance(upload_body.PART_TIMEOUT_S * 1000)
+    await advance(transfers.PART_TIMEOUT_S * 1000)
     await expect_after(1000, lambda: upload.status == 400)
 
     node.lost = 0

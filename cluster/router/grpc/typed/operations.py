@@ -82,7 +82,7 @@ def _document(request: Request) -> wire.Document:
     return wire.Document(space=request.space, key=request.message.key)
 
 
-def _consistency(request: Request) -> tuple[wire.Consistency, wire.Position | None]:
+def _consistency(request: Request) -> tuple[wire.Consistency.ValueType, wire.Position | None]:
     message = request.message
     names = request.rpc.request.appended
     level = getattr(message, names["consistency"])

@@ -1,6 +1,6 @@
 """Serves typed uploads and downloads. Neither holds a whole file in memory.
 
-An upload is the body of an HTTP upload, with its checks and budgets. A download is a series of `ReadBlob` operations.
+An upload has the checks and budgets of one over HTTP. A download is a series of `ReadBlob` operations.
 """
 
 from __future__ import annotations
@@ -20,14 +20,13 @@ from cluster.router.calls import has_account
 from cluster.router.grpc.typed.methods import Rpc
 from cluster.router.grpc.typed.translator import Translator
 from cluster.router.grpc_errors import FailedCall
-from cluster.router.http.files import HttpFiles
-from cluster.router.http.upload_body import UploadBody
 from cluster.router.port_state import PortState
 from cluster.router.sessions import codec
+from cluster.router.sessions.transfers import FileTransfers, UploadSource
 from cluster.router.sessions.unary import UnaryCalls
 
 
-class Upload:
+class Upload(UploadSource):
     """One `Upload` call. first: its first message, which has been read. Raises RejectedError."""
 
     def __init__(self, port: PortState, translator: Translator, rpc: Rpc, space: str, call: Call, first: Any) -> None:
@@ -37,6 +36,7 @@ class Upload:
         except ValueError as error:
             raise InvalidRequest(f"media_type: {error}") from None
 
+        super().__init__()
         self._port = port
         self._translator = translator
         self._rpc = rpc
@@ -44,30 +44,30 @@ class Upload:
         self._document = DocumentId(space, first.key)
         self._size: int | None = first.size or None
         self._first: bytes | None = first.data
-        self._received = 0
 
-    async def run(self, files: HttpFiles, caller: Caller) -> None:
+    def declared_size(self) -> int | None:
+        """See `UploadSource`."""
+        return self._size
+
+    async def run(self, files: FileTransfers, caller: Caller) -> None:
         """Receive the file, and respond with its `Blob`. Raises ClusterError or FailedCall."""
-        body = UploadBody({"content-length": str(self._size)} if self._size else {}, self._receive)
         stranger = None if has_account(self._port.identity, caller) else _client_of(self._call)
-        blob = await files.upload(self._document, caller.principal, self._size, body, stranger)
+        blob = await files.upload(self._document, caller.principal, self, stranger)
         await self._call.write(self._translator.uploaded(self._rpc, blob | {"media_type": self._media_type}))
 
-    async def _receive(self) -> dict[str, Any]:
-        """Return the next message as the ASGI event that `UploadBody` reads."""
+    async def _receive(self) -> tuple[bytes, bool]:
         data = self._first
         self._first = None
         if data is None:
             if (encoded := await self._call.read()) is None:
-                return {"type": "http.request"}
+                return b"", True
             data = self._translator.frame(self._rpc, encoded).data
 
         if len(data) > (bytes_max := self._port.limits.payload_bytes_max):
             raise codec.payload_too_large(data, bytes_max)
-        self._received += len(data)
-        if self._size and self._received > self._size:
+        if self._size and self.received + len(data) > self._size:
             raise InvalidRequest(f"the file is larger than its `size` of {self._size} bytes")
-        return {"type": "http.request", "body": data, "more_body": True}
+        return data, False
 
 
 async def download(unary: UnaryCalls, translator: Translator, rpc: Rpc, operation: Operation, call: Call) -> None:
