@@ -13,8 +13,8 @@ from cluster.shard.model.cluster_metadata import HeldAlarms
 from cluster.shard.proposals import asks
 from cluster.shard.proposals.asks import LATER_MS, LeasedWork
 from tests.seeds import seeds
+from tests.shard.proposals.asks_leader import MAILER, PRINTER, A, Leader, read_reply
 from tests.shard.proposals.documents import ONE, THREE, TWO
-from tests.shard.proposals.test_asks import MAILER, PRINTER, A, Leader, read_reply
 
 ROLES = [(MAILER, ""), (MAILER, "a"), (MAILER, "a"), (MAILER, "b"), (PRINTER, "a"), (MAILER, "missing")]
 
