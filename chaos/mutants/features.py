@@ -159,7 +159,8 @@ def cursor_ignores_masking(patch: Patch) -> None:
 
 @mutant("a feed says that it has caught up although a shard has more changes", only("score"), checker="feeds")
 def feed_catches_up_early(patch: Patch) -> None:
-    original = patch.set(MergedChanges, "result", lambda merged: original(merged) | {"more": False})
+    original = MergedChanges.result
+    patch.set(MergedChanges, "result", lambda merged: original(merged) | {"more": False})
 
 
 @mutant("an index keeps the words and rows that a document no longer has", only("score"), checker="indexes")

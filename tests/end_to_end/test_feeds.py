@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -41,5 +42,10 @@ async def test_a_feed_resumes_after_a_leader_is_killed_and_the_cli_resumes_from_
         await put(client, "s7", 200)
     shown = await run_moot(live, "space", "feed", "score", "Scores", "--after", change.after, "--count", "1")
     assert (shown.code, shown.json["document"], shown.json["value"]["number"]) == (Exit.DONE, "s7", 200)
+    once = await run_moot(live, "space", "feed", "score", "Scores", "--once")
+    *lines, last = map(json.loads, once.out.splitlines())
+    assert (once.code, {line["document"] for line in lines}) == (Exit.DONE, set(KEYS) - {"s5"})
+    again = await run_moot(live, "space", "feed", "score", "Scores", "--once", "--after", last["after"])
+    assert (again.code, again.json["caught_up"]) == (Exit.DONE, True)
     refused = await run_moot(live, "space", "feed", "score", "Scores", "--after", "nonsense")
     assert refused.code == Exit.REFUSED

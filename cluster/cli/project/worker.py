@@ -40,6 +40,7 @@ from cluster.workers.calls import traceback_of
 from cluster.workers.function_loop import FunctionLoop, run_on
 from cluster.workers.functions import Function
 from cluster.workers.loading import Project, load, worker_files
+from cluster.workers.requests import RequestType
 
 CONCURRENCY: Final = 50
 CONCURRENCY_MAX: Final = 1_000
@@ -77,7 +78,7 @@ class _Spaces:
 
         If there are none, the asks must come from other code than this project's, so all are returned.
         """
-        types = [function.takes for function in functions] or [None]
+        types: Sequence[RequestType | None] = [function.takes for function in functions] or [None]
         found = [
             space for space, program in self.classes.items() if program is None or any(may_ask(program, each) for each in types)
         ]
