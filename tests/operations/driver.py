@@ -21,6 +21,8 @@ SPACE = "sheets"
 KEYS = ("busy", "slow", "idle")
 USE_WEIGHTS = (6, 2, 1)
 """How often each key is used. A document is upgraded only when it is used, so the others lag. Forks are used like the last."""
+MISREAD = re.compile(r"grpc-(name|stubs): .*")
+"""An effect on typed clients. It names fields, but announces no loss."""
 AMBIGUOUS = re.compile("two fields (of Item )?are renamed from")
 """`deploy` also compares new code directly with older code that is still in use, and can find a reused name ambiguous."""
 
@@ -183,7 +185,7 @@ class Driver:
             assert done.code == Exit.REFUSED
             if AMBIGUOUS.search(plan):
                 return ""
-            flags = "--drop-fields --force" if "may have converted" in plan else "--drop-fields"
+            flags = "--drop-fields --force" if "may have converted" in plan or MISREAD.search(plan) else "--drop-fields"
             done = await self._node.moot(f"{command} {flags}")
             assert done.code == Exit.DONE, done.err
         self._note_change(version, plan, done.out)
@@ -214,7 +216,7 @@ class Driver:
     def _note_change(self, version: Version, plan: str, output: str) -> None:
         """Tell the model of new code. Only the fields that the plan has named may be lost."""
         if plan and LEFT_BEHIND not in output:
-            words = re.findall(r"\w+", plan)
+            words = re.findall(r"\w+", MISREAD.sub("", plan))
             ending = [each for each in self._version.names if not version.holds(each, self._version)]
             for document in self._documents:
                 document.may_lose([each for each in ending if self._version.names[each] in words])
