@@ -158,3 +158,11 @@ def test_a_lease_that_ended_before_its_poll_is_reported_although_its_document_wa
     leader.documents.evicted.add(A)
     assert leader.send(holding=[("a", "a1")]) == LeasedWork(ended=[("a", "a1")])
     assert (leader.task.progress(leader.now_ms), leader.task.tracked) == ({}, ({},))
+
+
+def test_an_expiry_wakes_the_leader_for_a_silent_worker_that_is_full():
+    leader = Leader()
+    leader.ask("a1")
+    leader.take(key="a", is_silent=True, lease_ms=1_000)
+    assert leader.send(holding=[("a", "a1")]) is None
+    assert leader.task.due_ms == leader.now_ms + 1_000
