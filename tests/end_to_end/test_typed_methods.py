@@ -88,6 +88,11 @@ async def test_queries_page_search_and_follow(lockers):
     await lockers("Create", "oslo-9", city="oslo", opened=9)
     assert (await rows.read()).rows[0].key == "oslo-9"
     assert await anext(each.complete async for each in sums if each.openings == before + 9)
+    measured = await lockers.in_space("AggregateNetwork")
+    assert (measured.busiest.items[0].value.opened, {each.key: each.value for each in measured.by_city.entries}["oslo"]) == (
+        9,
+        4,
+    )
     rows.cancel()
     sums.cancel()
 

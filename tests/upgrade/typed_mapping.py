@@ -100,6 +100,8 @@ class Locker(Document):
 class Network(Aggregate, source=Locker.summary):
     gate = anyone
     openings = measure.sum("opened")
+    busiest = measure.top(1, by="opened")
+    by_city = measure.group("city")
     by_use = measure.index("city", "opened")
     search = measure.index("city", words="note")
 """

@@ -21,6 +21,9 @@ from cluster.shard.model.metadata_cache import MetadataCache
 
 INLINE_BYTES_MAX: Final = 16 * 1024
 """Larger values are translated in a thread, so that the node keeps serving."""
+SPARSE_BYTES_MAX: Final = 128 * 1024
+SPARSE_VALUES_MAX: Final = 4096
+"""JSON within both limits takes about as long as INLINE_BYTES_MAX of small numbers, so it needs no thread either."""
 VIEW_BYTES_MAX: Final = 1024 * 1024
 """Decoding JSON cannot be interrupted, so larger views need a window or DocumentService."""
 TRANSLATORS_MAX: Final = 256
@@ -79,6 +82,13 @@ def _build_translator(programs: ProgramCache, space: str, code_hash: bytes) -> T
 def key_of(request: bytes) -> str:
     """The document's key, which is field 1 of every request that has one, whatever the code."""
     return decode_message(StringValue, request).value
+
+
+def is_quick(json: bytes) -> bool:
+    """Whether JSON may be translated on the event loop. Its punctuation bounds the number of its values."""
+    if len(json) <= INLINE_BYTES_MAX:
+        return True
+    return len(json) <= SPARSE_BYTES_MAX and sum(map(json.count, b",[{")) <= SPARSE_VALUES_MAX
 
 
 def check_view(size: int) -> None:

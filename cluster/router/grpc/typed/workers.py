@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from cluster.foundation.http2.server.call import Call
 from cluster.router.grpc.typed.methods import MethodKind
 from cluster.router.grpc.typed.translator import Translator
-from cluster.router.grpc.typed.translators import INLINE_BYTES_MAX, Translators
+from cluster.router.grpc.typed.translators import Translators, is_quick
 from cluster.router.grpc.worker_leases import FINISHED_MAX
 from cluster.v1 import documents_pb2 as wire
 
@@ -54,18 +54,19 @@ class WorkCall:
 
     async def write(self, message: wire.WorkResponse, /) -> None:
         """See `WorkStream`."""
-        await self._call.write(await self._translate(Translator.work, message))
+        requests = b",".join(ask.request for ask in message.asks)
+        await self._call.write(await self._translate(Translator.work, message, requests))
 
     def _opening(self, given: Any, *, undoes: bool = False) -> wire.WorkOpen:
         return wire.WorkOpen(space=self._space, key=given.key, take=given.take, lease_ms=given.lease_ms, undoes=undoes)
 
-    async def _translate(self, encode: Callable[[Translator, Any], bytes], message: Message) -> bytes:
-        """Encode asks for the newest code that has any, so that the stream outlasts deployments."""
+    async def _translate(self, encode: Callable[[Translator, Any], bytes], message: Message, requests: bytes) -> bytes:
+        """Encode asks for the newest code that has any, so that the stream outlasts deployments. requests: their JSON."""
         newest = await self._translators.load(self._space, self._call)
         if MethodKind.WORK.verb in newest.api.space_methods:
             self._translator = newest
         work = partial(encode, self._translator, message)
-        if message.ByteSize() <= INLINE_BYTES_MAX:
+        if is_quick(requests):
             return work()
         return await self._translators.large.run(self._space, "", work)
 
@@ -84,7 +85,7 @@ class AsksCall(WorkCall):
     async def write(self, message: wire.WorkResponse, /) -> None:
         """See `WorkStream`."""
         for ask in message.asks:
-            await self._call.write(await self._translate(Translator.ask, ask))
+            await self._call.write(await self._translate(Translator.ask, ask, ask.request))
 
 
 def _references(given: Iterable[Any]) -> Iterator[wire.AskReference]:

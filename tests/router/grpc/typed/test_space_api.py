@@ -18,6 +18,7 @@ from tests.router.grpc.typed.proto_files import check_text
 from tests.router.grpc.typed.random_classes import load
 from tests.upgrade.typed_mapping import LOCKERS
 
+QUERIES = {"FeedNetwork", "AggregateNetwork", "FindNetworkByUse", "FindNetworkSearch"}
 RIVALS = LOCKERS.replace(
     "    @read.export\n",
     "".join(
@@ -70,11 +71,7 @@ def test_later_parts_only_append_to_the_first_service(monkeypatch, tmp_path):
     [
         ("Door", {"the request of `door_answered`"}, set()),
         ("Visitor", {"WatchRequest.presence"}, set()),
-        (
-            "Summary",
-            {"FeedNetwork", "FindNetworkByUse", "FindNetworkSearch"},
-            {"FeedNetwork", "FindNetworkByUse", "FindNetworkSearch", "WatchNetworkByUse", "WatchNetworkSearch"},
-        ),
+        ("Summary", QUERIES, QUERIES | {"WatchNetwork", "WatchNetworkByUse", "WatchNetworkSearch"}),
     ],
 )
 def test_a_part_that_cannot_be_described_leaves_nothing_but_a_warning(record, omitted, lost):

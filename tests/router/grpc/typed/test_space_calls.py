@@ -11,6 +11,7 @@ from cluster.foundation.session.operations import Reply
 from cluster.router.grpc.documents import UNARY, DocumentService
 from cluster.router.grpc.typed.api import service_of, space_service_of
 from cluster.router.grpc.typed.service import TypedServices
+from cluster.router.grpc.typed.thread import FairThread
 from cluster.router.grpc.typed.translator import Translator
 from tests.router.grpc.typed.random_classes import load
 from tests.router.scripted import Backend, Call, advance, build_port
@@ -146,6 +147,24 @@ async def test_a_bad_request_never_reaches_the_node(name, messages, outcome):
     gateway = Gateway(payload_bytes_max=100)
     assert (await gateway.call(name, *messages)).outcome == outcome
     assert not gateway.seen + gateway.orders
+
+
+@pytest.mark.parametrize(("length", "count", "is_inline"), [(300, 100, True), (0, 1000, False), (2000, 100, False)])
+async def test_only_a_page_with_many_values_or_bytes_needs_a_thread(monkeypatch, length, count, is_inline):
+    jobs = []
+
+    async def run(thread, space, key, work, size=0):
+        jobs.append(size)
+        return work()
+
+    monkeypatch.setattr(FairThread, "run", run)
+    gateway = Gateway()
+    call = await gateway.call("FindNetworkByUse", {})
+    rows = [{"document": "a", "value": {"city": "oslo", "opened": 1, "note": "x" * length}}] * count
+    gateway.deliver(Reply(gateway.seen[0].id, payload=json.dumps({"complete": True, "rows": rows, "next": ""}).encode()))
+    await advance()
+    assert len(translator().classes["FindNetworkByUseResponse"].FromString(call.written[0]).rows) == count
+    assert (not jobs) == is_inline
 
 
 def token(*spaces, seconds=60):
