@@ -6,6 +6,7 @@ python, python_kit, actor  `Class.member`, or `Class.member(parameter)`
 browser, typescript_kit    `Interface.member`, or `Interface.member(option)`, as declared in moot.d.ts and test.d.ts
 dev                        a fragment of the scripts of the development page
 cli                        a command, optionally with one option
+typed                      `Method`, `Method(request field)` or `Method -> response field`, in the gRPC services of TYPED_CLASS
 """
 
 from typing import NamedTuple
@@ -27,6 +28,7 @@ class Offers(NamedTuple):
     actor: str | Lacks
     dev: str | Lacks
     cli: str | Lacks
+    typed: str | Lacks
 
 
 ONE_LIFE = Lacks("a chaos test follows one document, which exists from before the run to its end")
@@ -36,6 +38,7 @@ NO_QUERIES = Lacks("the development page shows one document; an author's own pag
 FOR_BACKENDS = Lacks("it serves backends and operators, not pages")
 NO_DECLINING = Lacks("not supported; a timeout also gives the handler an empty answer")
 SMALL_FILES = Lacks("files of up to 256 KiB are message parameters, and larger ones are not supported")
+STATEFUL = Lacks("it needs a stateful library on the generic `Session`; a typed client starts another watch")
 
 OPERATIONS = {
     "create": Offers(
@@ -46,6 +49,7 @@ OPERATIONS = {
         actor=ONE_LIFE,
         dev="document.create(",
         cli="doc create",
+        typed="Create",
     ),
     "delete": Offers(
         python="Document.delete",
@@ -55,6 +59,7 @@ OPERATIONS = {
         actor=ONE_LIFE,
         dev="document.delete(",
         cli="doc delete",
+        typed="Delete",
     ),
     "send a message": Offers(
         python="Document.send",
@@ -64,6 +69,7 @@ OPERATIONS = {
         actor="Actor.send",
         dev="document.send(",
         cli="doc send",
+        typed="Unlock",
     ),
     "add to a tally, which is also a message": Offers(
         python="Document.add",
@@ -73,6 +79,7 @@ OPERATIONS = {
         actor="Actor.send",
         dev="document.send(",
         cli="doc send",
+        typed="Visits",
     ),
     "edit a text, whose edits are messages": Offers(
         python="Document.edit_text",
@@ -82,6 +89,7 @@ OPERATIONS = {
         actor="Actor.send",
         dev="document.send(",
         cli="doc send",
+        typed="Unlock",
     ),
     "identify": Offers(
         python="Document.identify",
@@ -91,6 +99,7 @@ OPERATIONS = {
         actor="Actor.identify",
         dev="document.identify(",
         cli="doc identify",
+        typed="Identify",
     ),
     "adopt a guest": Offers(
         python=Lacks("only a browser keeps a guest's token"),
@@ -100,6 +109,7 @@ OPERATIONS = {
         actor=Lacks("an actor keeps one principal for the whole run"),
         dev=Lacks("the development page has no guest; an author's own page can adopt one"),
         cli=Lacks("only a browser keeps a guest's token"),
+        typed=Lacks("only a browser keeps a guest's token"),
     ),
     "read": Offers(
         python="Document.read",
@@ -109,6 +119,7 @@ OPERATIONS = {
         actor="Actor.view",
         dev="document.subscribe(",
         cli="doc read",
+        typed="Read",
     ),
     "watch": Offers(
         python="Document.watch",
@@ -118,6 +129,7 @@ OPERATIONS = {
         actor="Actor.view",
         dev="document.subscribe(",
         cli="doc watch",
+        typed="Watch",
     ),
     "wait for the document": Offers(
         python="Document.watch(wait)",
@@ -127,6 +139,7 @@ OPERATIONS = {
         actor=ONE_LIFE,
         dev="lookAgain(",
         cli="doc watch --wait",
+        typed=Lacks("no gRPC service waits; a client library repeats the watch"),
     ),
     "change view arguments": Offers(
         python="Watch.show",
@@ -136,6 +149,7 @@ OPERATIONS = {
         actor=DEFAULT_VIEW,
         dev="document.show(",
         cli=Lacks("a command cannot take new input while it streams"),
+        typed=STATEFUL,
     ),
     "receive events": Offers(
         python="Change.events",
@@ -145,6 +159,7 @@ OPERATIONS = {
         actor=Lacks("faults may drop any event, so a check cannot rely on one"),
         dev="document.on(",
         cli="doc watch",
+        typed="Watch -> events",
     ),
     "publish presence": Offers(
         python="Watch.present",
@@ -154,6 +169,7 @@ OPERATIONS = {
         actor=Lacks("presence never reaches the state that invariants check"),
         dev=Lacks("presence follows a pointer or keyboard, so it takes an author's own page"),
         cli=Lacks("presence ends with the connection, and a command cannot take new input while it streams"),
+        typed="Watch(presence)",
     ),
     "receive asks": Offers(
         python="Client.asks",
@@ -163,6 +179,7 @@ OPERATIONS = {
         actor="Actor.asks",
         dev="showAsks(",
         cli="doc answer",
+        typed="Asks(key)",
     ),
     "answer an ask": Offers(
         python="Document.answer",
@@ -172,6 +189,7 @@ OPERATIONS = {
         actor="Question.answer",
         dev="document.answer(",
         cli="doc answer",
+        typed="AnswerOpened(value)",
     ),
     "decline an ask": Offers(
         python="Client.refuse",
@@ -181,6 +199,7 @@ OPERATIONS = {
         actor="Question.refuse",
         dev=NO_DECLINING,
         cli=NO_DECLINING,
+        typed="Refuse",
     ),
     "upload a file": Offers(
         python="Document.upload",
@@ -190,6 +209,7 @@ OPERATIONS = {
         actor=SMALL_FILES,
         dev="document.upload(",
         cli=SMALL_FILES,
+        typed="Upload",
     ),
     "download a file": Offers(
         python="Document.blob",
@@ -199,6 +219,7 @@ OPERATIONS = {
         actor=Lacks("a file never changes, so the hash in the view stands for it"),
         dev="/api/blob",
         cli="doc blob",
+        typed="Download",
     ),
     "send an HTTP request": Offers(
         python=Lacks("any HTTP library can"),
@@ -208,6 +229,7 @@ OPERATIONS = {
         actor="Actor.http",
         dev="own.href",
         cli=Lacks("curl can"),
+        typed=Lacks("any HTTP library can"),
     ),
     "query an aggregate": Offers(
         python="Client.aggregate",
@@ -217,6 +239,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="space aggregate",
+        typed="AggregateFleet",
     ),
     "query an index": Offers(
         python="Client.find",
@@ -226,6 +249,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="space find",
+        typed="FindFleetDoors(page_token)",
     ),
     "watch a query": Offers(
         python="Client.query",
@@ -235,6 +259,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="space find --watch",
+        typed="WatchFleetDoors",
     ),
     "follow a feed": Offers(
         python="Client.feed",
@@ -244,6 +269,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="space feed",
+        typed="FeedFleet(after)",
     ),
     "read a feed until it has caught up": Offers(
         python="Client.feed_pages",
@@ -253,6 +279,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="space feed --once",
+        typed="FeedFleet -> more",
     ),
     "list documents": Offers(
         python="Client.list",
@@ -262,6 +289,7 @@ OPERATIONS = {
         actor=ONE_DOCUMENT,
         dev=NO_QUERIES,
         cli="doc list",
+        typed="List",
     ),
 }
 
@@ -270,3 +298,58 @@ OTHER_METHODS = {
     "browser": {"close", "forget", "login", "logout", "now"},
 }
 """The names of the clients' methods that are not operations of their own."""
+
+GENERIC_METHODS: dict[str, str | Lacks] = {
+    "Create": "Create",
+    "Send": "Unlock",
+    "Read": "Read(consistency)",
+    "ReadBlob": "Download(at_least)",
+    "Delete": "Delete",
+    "Watch": "Watch",
+    "Work": "Work(finished)",
+    "Answer": "AnswerOpened",
+    "Refuse": "Refuse",
+    "List": "List",
+    "Aggregate": "AggregateFleet",
+    "Find": "FindFleetDoors",
+    "Feed": "FeedFleet",
+    "Session": Lacks("pipelining, patches, and changing a running watch's arguments or presence need a stateful library"),
+    "Sessions": Lacks("it carries the sessions of many users"),
+}
+"""The typed counterpart of each method of the generic gRPC service."""
+
+TYPED_CLASS = """
+from datetime import timedelta
+from moot import Aggregate, Blob, Command, Document, Identity, Maybe, Presence, Record, Tally, anyone, field, measure, on, read
+
+class Door(Record):
+    number: int
+
+class Bank(Document):
+    gate = anyone
+    visits: Tally = field.public(0, add=anyone)
+    photo: Blob | None = field.public(None)
+    here: Presence[Door] = field.public()
+
+    @on.identify
+    def identified(self, ctx: Command, user: Identity) -> None:
+        pass
+
+    @on.message
+    def unlock(self, ctx: Command) -> None:
+        ctx.ask(ctx.sender, Door(1), then=self.opened, within=timedelta(days=1))
+
+    @on.answer
+    def opened(self, ctx: Command, is_open: Maybe[bool]) -> None:
+        pass
+
+    @read.export
+    def site(self) -> Door:
+        return Door(1)
+
+class Fleet(Aggregate, source=Bank.site):
+    gate = anyone
+    banks = measure.count()
+    doors = measure.index("number")
+"""
+"""A class with every feature that has a typed method."""

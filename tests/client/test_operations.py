@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -11,13 +12,18 @@ import cluster
 from cluster.chaos import actor
 from cluster.cli.app import app
 from cluster.client import Change, Client, Document, Watch
+from cluster.router.grpc.typed.api import Api
+from cluster.router.grpc.typed.files import descriptor
 from cluster.simulate import Asked, Screen, Simulation, Visitor
-from tests.client.operations import OPERATIONS, OTHER_METHODS, Lacks, Offers
+from cluster.v1 import documents_pb2 as wire
+from tests.client.operations import GENERIC_METHODS, OPERATIONS, OTHER_METHODS, TYPED_CLASS, Lacks, Offers
+from tests.router.grpc.typed.random_classes import load
 
 ROOT = Path(cluster.__file__).parent
 BROWSER = ROOT / "router/static/moot"
 KIT = ROOT / "documents/typescript"
 CELL = re.compile(r"(\w+)\.(\w+)(?:\((\w+)\))?")
+TYPED_CELL = re.compile(r"(\w+)(?:\((\w+)\))?(?: -> (\w+))?")
 
 
 def text_of(files):
@@ -61,6 +67,22 @@ def in_cli(cell):
     return set(options) <= {option for parameter in command.params for option in parameter.opts}
 
 
+@cache
+def typed_methods():
+    """The names of the fields in the request and in the response of each typed method, from the served descriptor."""
+    file = descriptor(Api(load(TYPED_CLASS).schema(), "banks"))
+    fields = {f".{file.package}.{message.name}": {each.name for each in message.field} for message in file.message_type}
+    return {
+        each.name: (fields[each.input_type], fields[each.output_type]) for service in file.service for each in service.method
+    }
+
+
+def in_typed_services(cell):
+    method, *wanted = TYPED_CELL.fullmatch(cell).groups()
+    found = typed_methods().get(method)
+    return found is not None and all(name is None or name in fields for name, fields in zip(wanted, found, strict=True))
+
+
 OFFERS = Offers(
     python=in_python(Client, Document, Watch, Change),
     browser=in_javascript(BROWSER / "moot.d.ts", BROWSER / "client.js", BROWSER / "document.js"),
@@ -69,6 +91,7 @@ OFFERS = Offers(
     actor=in_python(actor.Actor, actor.Question),
     dev=in_page,
     cli=in_cli,
+    typed=in_typed_services,
 )
 
 
@@ -79,6 +102,11 @@ def cells_of(tool):
 @pytest.mark.parametrize("tool", Offers._fields)
 def test_a_tool_offers_each_operation_unless_the_table_gives_a_reason(tool):
     assert [cell for cell in cells_of(tool) if not getattr(OFFERS, tool)(cell)] == []
+
+
+def test_each_generic_method_has_a_typed_one_unless_the_table_gives_a_reason():
+    assert GENERIC_METHODS.keys() == set(wire.DESCRIPTOR.services_by_name["DocumentService"].methods_by_name)
+    assert [cell for cell in GENERIC_METHODS.values() if not isinstance(cell, Lacks) and not in_typed_services(cell)] == []
 
 
 def python_methods():
