@@ -11,7 +11,9 @@ model.py       the oracle that decides which values of a script are hidden, inde
 circumstances.py  the events that affect the viewer during a script
 variants.py    modified versions of a class, which circumstances deploy
 watcher.py     a low-level watch with explicit control over credit and resumption
-typed.py       the responses of the typed gRPC service to reads and watches
+typed.py       records the responses of the typed gRPC services
+typed_gateway.py  runs those services on a simulated node
+typed_probes.py   the calls for each kind of typed method
 world.py       one run of one episode
 cases.py       test cases, and pairwise covering sets of them
 matrix.py      runs cases with their controls, and tracks coverage

@@ -157,7 +157,7 @@ class World:
             if watcher.is_open and msgspec.json.encode(watcher.view) != msgspec.json.encode(fresh.view):
                 report = f"the patched view of {watcher.who} is not a fresh one\n  {watcher.view}\n  {fresh.view}"
                 raise Violation("patched views", report)
-        record_typed_calls(self.subject, self.owner, self.viewer)
+        record_typed_calls(self.subject, self.owner, self.viewer, self._guesses)
 
 
 def make_secure(subject: Simulation) -> None:
