@@ -8,7 +8,8 @@ const grpc = require("@grpc/grpc-js");
 const loader = require("@grpc/proto-loader");
 
 const [folder, ...files] = process.argv.slice(2);
-const SAMPLES = { TYPE_STRING: "a", TYPE_INT64: 7, TYPE_UINT32: 7, TYPE_BOOL: true, TYPE_BYTES: Buffer.from("a"), TYPE_MESSAGE: {} };
+const NUMBERS = { TYPE_INT32: 7, TYPE_INT64: 7, TYPE_UINT32: 7, TYPE_DOUBLE: 1.5 };
+const SAMPLES = { ...NUMBERS, TYPE_STRING: "a", TYPE_BOOL: true, TYPE_BYTES: Buffer.from("a"), TYPE_MESSAGE: {} };
 
 function checkService(name, service, loaded) {
   const Stub = name.split(".").reduce((parent, part) => parent[part], loaded);
