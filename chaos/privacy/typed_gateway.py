@@ -7,7 +7,7 @@ import contextlib
 import random
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, cast
+from typing import Any, Final, TypeVar, cast
 
 from google.protobuf.wrappers_pb2 import StringValue
 
@@ -20,9 +20,10 @@ from cluster.router.backend import Backend, Deliver
 from cluster.router.grpc.typed.service import TypedServices
 from cluster.router.grpc.typed.translator import Translator
 from cluster.router.port_state import PortState
-from cluster.simulate.document_time import DocumentTimeLoop
+from cluster.simulate.document_time import Arguments, DocumentTimeLoop
 from cluster.simulate.node import SimulatedNode
 
+T = TypeVar("T")
 QUIET_S: Final = 0.001
 """The loop's clock advances only while nothing else can run, so any sleep outlasts all the work that is ready."""
 
@@ -37,10 +38,10 @@ class InlineLoop(DocumentTimeLoop):
     def _skip(self, duration: timedelta) -> None:
         self._moment += duration
 
-    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
+    def run_in_executor(self, executor: Any, func: Callable[[*Arguments], T], *args: *Arguments) -> asyncio.Future[T]:
         """Run a function in a task."""
 
-        async def run() -> Any:
+        async def run() -> T:
             return func(*args)
 
         return self.create_task(run())
