@@ -2,6 +2,8 @@
 
 run.py                    one run: starts a cluster, runs the actors while injecting faults, and checks the result
 schedule.py               the fault schedule
+schedule_file.py          parses and validates a schedule file
+impact.py                 decides which faults affect a node or link
 injector.py               injects and heals the scheduled faults
 tested_cluster.py         the interface to the cluster under test, which has two implementations:
     temporary_cluster.py  a temporary local cluster, which supports every fault

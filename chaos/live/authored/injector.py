@@ -6,64 +6,95 @@ the cluster.
 
 from __future__ import annotations
 
+import math
+
 import msgspec
 
 from chaos.live.authored.findings import Findings
+from chaos.live.authored.impact import ActiveFault, Instant, instants, nodes_named, resolve, without_effect
 from chaos.live.authored.leader_tracker import LeaderTracker
-from chaos.live.authored.links import ways_of
 from chaos.live.authored.record import Fault
-from chaos.live.authored.schedule import ALL, KINDS, LEADER, PlannedFault, Schedule
-from chaos.live.authored.tested_cluster import ActiveFault, TestedCluster
+from chaos.live.authored.schedule import LEADER, Schedule
+from chaos.live.authored.tested_cluster import TestedCluster
 
 
 class Injector:
     """A fault injector for a live chaos run, which starts and ends each scheduled fault at its planned time.
 
-    faults: all faults injected so far.
+    While a fault is active, a delay postpones the rest of the schedule, so that faults last and overlap as planned.
+
+    faults: the faults that affected a node or link. It is set when `run` returns.
+    futile: a description of each other fault, with the cause.
     """
 
     def __init__(self, tested: TestedCluster, schedule: Schedule, leads: LeaderTracker, findings: Findings) -> None:
         self._tested = tested
-        self._schedule = schedule
+        self._planned = schedule.faults
         self._leads = leads
         self._findings = findings
         self._on: dict[int, ActiveFault] = {}
-        """The active faults, by index in `faults`."""
+        """The active faults, by index in the schedule."""
+        self._begun: dict[int, ActiveFault] = {}
+        self._records: dict[int, Fault] = {}
+        self._causes: dict[int, str] = {}
+        """Why each fault without an effect had none."""
         self.faults: list[Fault] = []
+        self.futile: list[str] = []
 
     async def run(self) -> None:
         """Inject each fault on schedule, and heal all remaining faults when the run is over."""
-        planned = self._schedule.faults
-        begins = [(fault.at_s, False, number) for number, fault in enumerate(planned)]
-        ends = [(fault.at_s + fault.for_s, True, number) for number, fault in enumerate(planned)]
-        places: dict[int, int] = {}
-        for at_s, is_end, number in sorted(begins + ends):
-            if not await self._findings.goes_on(at_s - self._findings.now_s):
+        late_s = 0.0
+        until_s = math.inf
+        for instant in instants(self._planned):
+            if not await self._findings.goes_on(instant.at_s + late_s - self._findings.now_s):
+                until_s = instant.at_s
                 break
-            if is_end:
-                self._end(places[number])
-            else:
-                await self._tested.ready_to_fail()
-                if self._findings.over.is_set():
-                    break
-                places[number] = self._begin(planned[number])
+            await self._apply(instant)
+            late_s = self._findings.now_s - instant.at_s if self._on else 0.0
+
+        await self._heal(list(self._on))
+        self._count(until_s)
+
+    async def _apply(self, instant: Instant) -> None:
+        for number in instant.begins:
+            if not self._tested.overlaps:
+                await self._tested.healthy()
+            if not self._findings.over.is_set():
+                await self._begin(number)
+        await self._heal([number for number in instant.ends if number in self._on])
+
+    async def _begin(self, number: int) -> None:
+        fault = self._planned[number]
+        nodes = self._tested.nodes
+        leaders = [node for node in nodes if node == self._leads.leader]
+        if LEADER in fault.ends and not leaders:
+            self._causes[number] = "no leader was known"
+            return
+
+        named = dict.fromkeys(name for end in nodes_named(fault, nodes, leaders) for name in end)
+        self._records[number] = Fault(what=str(fault), nodes=list(named), began_s=self._findings.now_s)
+        self._on[number] = self._begun[number] = resolve(fault, nodes, leaders)
+        if number in await self._tested.fail(self._on):
+            self._causes[number] = "no node confirmed it"
+
+    async def _heal(self, numbers: list[int]) -> None:
+        for number in numbers:
+            del self._on[number]
+            self._records[number] = msgspec.structs.replace(self._records[number], ended_s=self._findings.now_s)
+        if numbers:
             await self._tested.fail(self._on)
-        for place in list(self._on):
-            self._end(place)
-        await self._tested.fail(self._on)
 
-    def _begin(self, fault: PlannedFault) -> int:
-        nodes = list(self._tested.nodes)
-        named = {node: [node] for node in nodes} | {ALL: nodes, LEADER: [node for node in nodes if node == self._leads.leader]}
-        ends = [named[name] for name in fault.ends]
-        hit = dict.fromkeys(name for end in ends for name in end)
-        self.faults.append(Fault(what=str(fault), nodes=list(hit), began_s=self._findings.now_s))
-        place = len(self.faults) - 1
-        on_network = KINDS[fault.kind].on_network
-        ways = ways_of(ends, nodes) if on_network else frozenset()
-        self._on[place] = ActiveFault(fault, frozenset() if on_network else frozenset(hit), ways)
-        return place
+    def _count(self, until_s: float) -> None:
+        """Sort the faults into `faults` and `futile`. `until_s` is the first time in the schedule that was not reached."""
+        numbers = list(self._begun)
+        serial = () if self._tested.overlaps else range(len(numbers))
+        for place, cause in without_effect(list(self._begun.values()), until_s, serial).items():
+            self._causes[numbers[place]] = cause
+        if not self._findings.violations:
+            missed = (number for number in range(len(self._planned)) if number not in self._begun)
+            self._causes = dict.fromkeys(missed, "the run ended before it began") | self._causes
 
-    def _end(self, place: int) -> None:
-        del self._on[place]
-        self.faults[place] = msgspec.structs.replace(self.faults[place], ended_s=self._findings.now_s)
+        self.faults = [record for number, record in self._records.items() if number not in self._causes]
+        for number, cause in sorted(self._causes.items()):
+            fault = self._planned[number]
+            self.futile.append(f"`{fault}` at {fault.at_s:g} s had no effect: {cause}")

@@ -79,6 +79,8 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     test, context: as given on the command line.
     began: the start time, in RFC 3339 format.
     schedule: the faults as a schedule file, for repeating the run.
+    faults: the faults that affected a node or link.
+    warnings: what the run was meant to do, but did not.
     positions: the number of document states checked.
     missed: the test's `reached()` labels that the run did not reach.
     topology: the command-line options that placed the nodes in regions, if any.
@@ -99,5 +101,6 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     violations: list[FailedCheck]
     ran: list[HandlerRun] = []
     missed: list[str] = []
+    warnings: list[str] = []
     context: str = ""
     topology: str = ""

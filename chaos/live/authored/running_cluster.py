@@ -12,8 +12,9 @@ from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from chaos.live.authored.impact import ActiveFault
 from chaos.live.authored.schedule import PlannedFault
-from chaos.live.authored.tested_cluster import ActiveFault, ConnectOptions
+from chaos.live.authored.tested_cluster import ConnectOptions
 from chaos.live.processes import deploy_to, patient_client, turned, until_healthy
 from cluster.client import connect
 from cluster.errors import InvalidRequest, OutcomeUnknown, Unavailable
@@ -34,6 +35,9 @@ TOKEN_MS: Final = 3_600_000
 
 class RunningCluster:
     """A `TestedCluster` that injects faults into an existing cluster through its admin API. Create it with `reach`."""
+
+    overlaps = False
+    """The cluster is shared."""
 
     def __init__(self, way: ClusterAccess, places: Mapping[str, NodeRoute]) -> None:
         self._way = way
@@ -110,19 +114,16 @@ class RunningCluster:
     async def _check_allowed(self, kind: str) -> None:
         await asyncio.gather(*(self.ask(node, "CauseFault", fault=FAULTS[kind], duration_ms=0) for node in self.nodes))
 
-    async def ready_to_fail(self) -> None:
-        """See TestedCluster. The cluster is shared, so it must recover from each fault before the next one."""
-        await self.healthy()
-
-    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
+    async def fail(self, on: Mapping[int, ActiveFault]) -> list[int]:
         """See TestedCluster. Nodes end their faults automatically."""
         new = on.keys() - self._caused
         self._caused |= new
-        await asyncio.gather(*(each for number in new for each in self._causes(on[number])))
+        missed = [number for number in new if not any(await asyncio.gather(*self._causes(on[number])))]
         began_s = time.monotonic() + ANSWER_S
         self._healed_s = max([self._healed_s, *(began_s + on[number].fault.for_s for number in new)])
+        return missed
 
-    def _causes(self, on: ActiveFault) -> Iterator[Awaitable[None]]:
+    def _causes(self, on: ActiveFault) -> Iterator[Awaitable[bool]]:
         """Yield the call to make to each affected node. A link fault is injected at the sender."""
         for node in on.nodes:
             yield self._cause(node, on.fault)
@@ -130,7 +131,10 @@ class RunningCluster:
             peers = sorted(receiver for other, receiver in on.ways if other == sender)
             yield self._cause(sender, on.fault, peers=peers, delay_ms=round(on.fault.ms or 0))
 
-    async def _cause(self, node: str, fault: PlannedFault, **details: Any) -> None:
+    async def _cause(self, node: str, fault: PlannedFault, **details: Any) -> bool:
+        """Inject a fault into a node. Returns whether the node confirmed it."""
         duration_ms = max(1, round(fault.for_s * 1000))
         with suppress(Unavailable, OutcomeUnknown):  # the node is already failing
             await self.ask(node, "CauseFault", fault=FAULTS[fault.kind], duration_ms=duration_ms, **details)
+            return True
+        return False

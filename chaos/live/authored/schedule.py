@@ -17,14 +17,11 @@ This module performs no I/O.
 from __future__ import annotations
 
 import random
-import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta
-
-from cluster.foundation.text_files import InvalidToml, text_of, toml_of
 
 LEADER: Final = "leader"
 ALL: Final = "all"
@@ -57,22 +54,24 @@ class FaultKind(NamedTuple):
     unit: the name of the `PlannedFault` field that holds the fault's magnitude, if it has one.
     drawn: the range of that magnitude in generated schedules.
     on_network: whether it affects the traffic between nodes rather than the nodes themselves.
+    is_sudden: whether it has an effect even without a duration.
     """
 
     weight: float
     unit: str = ""
     drawn: tuple[int, int] = (0, 0)
     on_network: bool = True
+    is_sudden: bool = False
 
 
 KINDS: Final = {
-    "kill": FaultKind(4, on_network=False),
+    "kill": FaultKind(4, on_network=False, is_sudden=True),
     "pause": FaultKind(2, on_network=False),
-    "wipe": FaultKind(1, on_network=False),
+    "wipe": FaultKind(1, on_network=False, is_sudden=True),
     "cut": FaultKind(4),
     "delay": FaultKind(1, "ms", (5, 200)),
     "throttle": FaultKind(1, "kib", (20, 500)),
-    "reset": FaultKind(1),
+    "reset": FaultKind(1, is_sudden=True),
     "lose": FaultKind(1, "percent", (5, 60)),
     "double": FaultKind(1, "percent", (5, 60)),
 }
@@ -156,10 +155,6 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return "\n".join([*lines, "]"]) + "\n"
 
 
-class ScheduleInvalid(ValueError):
-    """An error in a schedule file. The message names the line and the field."""
-
-
 def draw(
     seed: int,
     seconds: float,
@@ -178,7 +173,7 @@ def draw(
     faults: list[PlannedFault] = []
     weights = {name: KINDS[name].weight for name in kinds}
     at_s = source.uniform(*FIRST_S)
-    while at_s < seconds:
+    while round(at_s, 1) < seconds:
         for_s = source.uniform(*LASTS_S)
         name = source.choices([*weights], [*weights.values()])[0]
         kind = KINDS[name]
@@ -193,83 +188,3 @@ def draw(
         faults.append(PlannedFault(at_s=round(at_s, 1), for_s=round(for_s, 1), **given))
         at_s += for_s + source.uniform(*REST_S)
     return Schedule(seconds=seconds, nodes=len(nodes), faults=faults)
-
-
-def read(data: bytes, nodes: Sequence[str] = ()) -> Schedule:
-    """Parse a schedule file. `nodes` lists the nodes of an existing cluster, if one is used. Raises ScheduleInvalid."""
-    try:
-        text = text_of(data)
-        found = toml_of(text)
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise ScheduleInvalid(f"line {line}: the file is not valid UTF-8 or UTF-16: {error.reason}") from None
-    except InvalidToml as error:
-        raise ScheduleInvalid(f"invalid TOML: {error}") from None
-    try:
-        schedule = msgspec.convert(found, Schedule)
-    except msgspec.ValidationError as error:
-        raise ScheduleInvalid(_located(text, *_place_of(str(error)))) from None
-    for place in _mistakes(schedule, nodes):
-        raise ScheduleInvalid(_located(text, *place))
-    return schedule
-
-
-def _mistakes(schedule: Schedule, nodes: Sequence[str]) -> Iterator[tuple[int | None, str, str]]:
-    """Yield the errors in a well-typed schedule, as (fault index, field, message)."""
-    if not nodes and schedule.nodes > NODES_MAX:
-        yield None, "nodes", f"a local cluster can have at most {NODES_MAX} nodes"
-    known = [*(nodes or names(schedule.nodes)), LEADER, ALL]
-    wiped = next((fault for fault in schedule.faults if fault.wipe), None)
-    for number, fault in enumerate(schedule.faults):
-        if len(fault.kinds) != 1:
-            yield number, "", f"a fault must have exactly one of {', '.join(KINDS)}"
-            continue
-        kind = KINDS[fault.kind]
-        for name in fault.ends:
-            if name not in known:
-                yield number, fault.kind, f"{name!r} is not one of {', '.join(known)}"
-        if fault.wipe and (fault is not wiped or fault.target == ALL or schedule.nodes < WIPED_OF):
-            yield number, fault.kind, f"a run can wipe only one node, and needs at least {WIPED_OF} nodes to do so"
-        if len(fault.ends) > 1 + kind.on_network:
-            yield number, fault.kind, f"{fault.target!r} names too many nodes for this fault"
-        for unit in ("ms", "kib", "percent"):
-            if (getattr(fault, unit) is None) == (unit == kind.unit):
-                yield number, unit, f"required for {fault.kind}" if unit == kind.unit else f"not allowed for {fault.kind}"
-        if fault.at_s >= schedule.seconds:
-            yield number, "at", f"must be before the end of the run at {schedule.seconds:g} seconds"
-
-
-_WORDS: Final = {
-    "`float`": "a number",
-    "`int`": "an integer",
-    "`str`": "a string",
-    "`array`": "a list",
-    "`object`": "a table",
-}
-_BEGINS: Final = re.compile(r"""#[^\n]*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<fault>\{|\[\[)""")
-"""Matches the start of a fault. The other alternatives skip comments and strings."""
-
-
-def _place_of(error: str) -> tuple[int | None, str, str]:
-    """Parse a msgspec error into (fault index, field, message)."""
-    what, _, path = error.partition(" - at `$")
-    place = re.fullmatch(r"(?:\.faults\[(\d+)\])?(?:\.(\w+))?`?", path)
-    assert place is not None, "a schedule has nothing deeper"
-    number, name = place.groups()
-    if unknown := re.fullmatch(r"Object (contains unknown|missing required) field `(.*)`", what):
-        what = "unknown field" if unknown[1] == "contains unknown" else "missing required field"
-        name = unknown[2]
-    for word, plain in _WORDS.items():
-        what = what.replace(word, plain)
-    return None if number is None else int(number), name or "", what[0].lower() + what[1:]
-
-
-def _located(text: str, number: int | None, name: str, what: str) -> str:
-    """Prefix a message with the line number of the field, or else of its fault."""
-    begin, end = 0, len(text)
-    if number is not None:
-        places = [found.start() for found in _BEGINS.finditer(text) if found["fault"]]
-        begin, end = [*places, end][number : number + 2]
-    found = re.compile(rf"(?<![\w-]){re.escape(name)}\s*=").search(text, begin, end) if name else None
-    line = text.count("\n", 0, found.start() if found else begin) + 1
-    return f"line {line}{name and f', {name}'}: {what}"

@@ -7,9 +7,10 @@ import shutil
 from collections.abc import Mapping
 from typing import Any
 
+from chaos.live.authored.impact import ActiveFault
 from chaos.live.authored.links import links_of
 from chaos.live.authored.network import Network
-from chaos.live.authored.tested_cluster import ActiveFault, ConnectOptions
+from chaos.live.authored.tested_cluster import ConnectOptions
 from chaos.live.processes import LiveCluster, turned
 from cluster.node.membership.data_directory import STORE
 from cluster.tools.local.local_cluster import LocalNode
@@ -20,6 +21,8 @@ class TemporaryCluster:
 
     All traffic between its nodes passes through the fault-injecting proxy `network`.
     """
+
+    overlaps = True
 
     def __init__(self, live: LiveCluster, network: Network) -> None:
         self._live = live
@@ -53,16 +56,14 @@ class TemporaryCluster:
         """See TestedCluster."""
         await self._live.healthy()
 
-    async def ready_to_fail(self) -> None:
-        """See TestedCluster. Faults may overlap."""
-
-    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
+    async def fail(self, on: Mapping[int, ActiveFault]) -> list[int]:
         """See TestedCluster. All nodes are updated concurrently."""
         self._network.change(links_of((each.fault, each.ways) for each in on.values()))
         for number in {number for number, each in on.items() if each.fault.kind == "reset"} - self._reset:
             self._reset.add(number)
             self._network.reset(on[number].ways)
         await asyncio.gather(*(self._bring(node, on) for node in self._live.nodes))
+        return []
 
     async def _bring(self, node: LocalNode, on: Mapping[int, ActiveFault]) -> None:
         kinds = {each.fault.kind for each in on.values() if node.node_id in each.nodes}
@@ -72,9 +73,11 @@ class TemporaryCluster:
             await asyncio.to_thread(local.kill, node)
             if "wipe" in kinds:
                 await asyncio.to_thread(shutil.rmtree, local.data_path(node) / STORE, ignore_errors=True)
-        elif "pause" in kinds:
+            return
+
+        await self._network.open(node.node_id)
+        await asyncio.to_thread(local.start, node)
+        if "pause" in kinds:
             await asyncio.to_thread(local.pause, node)
         else:
             local.resume(node)
-            await self._network.open(node.node_id)
-            await asyncio.to_thread(local.start, node)

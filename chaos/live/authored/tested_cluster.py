@@ -2,32 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Protocol
 
-from chaos.live.authored.links import DirectedLink
-from chaos.live.authored.schedule import PlannedFault
+from chaos.live.authored.impact import ActiveFault
 
 ConnectOptions = tuple[Sequence[str], Mapping[str, Any]]
 """Gateway addresses and credentials, as arguments for `connect`."""
 
 
-@dataclass(frozen=True, slots=True)
-class ActiveFault:
-    """An active fault, with its target resolved to nodes or network links.
-
-    nodes: the nodes that are killed or paused.
-    ways: the directed links that are affected.
-    """
-
-    fault: PlannedFault
-    nodes: frozenset[str]
-    ways: frozenset[DirectedLink]
-
-
 class TestedCluster(Protocol):
     """The interface through which a live run queries a cluster and injects faults. Nodes are identified by name."""
+
+    overlaps: bool
+    """Whether a fault may begin before the cluster has recovered from the previous one."""
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -55,10 +43,9 @@ class TestedCluster(Protocol):
         """Wait until the cluster is healthy. Raises NotReached."""
         ...
 
-    async def ready_to_fail(self) -> None:
-        """Wait until the next fault may begin. Raises NotReached."""
-        ...
+    async def fail(self, on: Mapping[int, ActiveFault]) -> Collection[int]:
+        """Bring the cluster into the state that the active faults require. `on` maps a fault's index to the fault.
 
-    async def fail(self, on: Mapping[int, ActiveFault]) -> None:
-        """Bring the cluster into the state that the active faults require. `on` maps a fault's index to the fault."""
+        Returns the indexes of the new faults that no node or connection received.
+        """
         ...

@@ -144,7 +144,7 @@ def _command(test: str, *options: str, context: str) -> str:
 
 def _read(path: Path, nodes: Sequence[str]) -> Schedule:
     """Read a schedule file. `nodes` are the nodes of the target cluster, if it already exists. Raises WrongUsage."""
-    from chaos.live.authored.schedule import ScheduleInvalid, read
+    from chaos.live.authored.schedule_file import ScheduleInvalid, read
 
     try:
         with named_file("read", path, "nothing was started"):
@@ -221,6 +221,8 @@ def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> 
         out.print()
     reached = labels_of(declaration.cls) - set(record.missed)
     show_outcomes(declaration, Counter((call.channel, call.outcome) for call in record.calls), reached)
+    for warning in record.warnings:
+        say(f"warning: {warning}", "yellow")
     done = f"{counted(len(record.calls), 'message')}, {counted(len(record.faults), 'fault')}, seed {record.seed}"
     say(f"\n{done}; {counted(record.positions, 'state')} of the document checked")
     failed = len(record.violations)

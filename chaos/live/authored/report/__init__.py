@@ -98,7 +98,7 @@ def _summary(record: LiveRecord) -> Element:
         f"started {record.began}",
         f"Moot {record.version}",
     ]
-    return verdict_header(kind, _verdict(record), _headline(record), [record.test, " · ".join(facts)])
+    return verdict_header(kind, _verdict(record), _headline(record), [record.test, " · ".join(facts), *record.warnings])
 
 
 def verdict_header(kind: str, verdict: str, headline: str, facts: Sequence[str]) -> Element:

@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from chaos.live.authored.schedule import PlannedFault, ScheduleInvalid, draw, read
+from chaos.live.authored.schedule import PlannedFault, draw
+from chaos.live.authored.schedule_file import ScheduleInvalid, read
 from tests.chaos.authored.guide_code import GUIDE
 
 WRITTEN = """\
@@ -83,6 +84,60 @@ def test_an_error_is_reported_with_its_line_and_field(right: str, wrong: str, to
     with pytest.raises(ScheduleInvalid) as refused:
         read(WRITTEN.replace(right, wrong, 1).encode())
     assert str(refused.value).startswith(told)
+
+
+def written(faults: str, nodes: int = 3) -> bytes:
+    """A schedule file with one fault per line from line 4. `faults` separates them by semicolons."""
+    lines = "".join(f"{{ {fault} }},\n" for fault in faults.split(";"))
+    return f"seconds = 9\nnodes = {nodes}\nfaults = [\n{lines}]".encode()
+
+
+@pytest.mark.parametrize(
+    ("faults", "line", "cause"),
+    [
+        *((f"at=1, {kind}='leader'", 4, "unless `for`") for kind in ("cut", "pause", "ms=1, delay", "kib=1, throttle")),
+        *((f"at=1, for=0, percent=5, {kind}='n1'", 4, "unless `for`") for kind in ("lose", "double")),
+        ("at=1, for=2, cut='n1 > n1'", 4, "no link between two nodes"),
+        ("at=1, reset='leader > leader'", 4, "no link between two nodes"),
+        ("at=1, for=3, kill='n1'; at=2, kill='n1'", 5, "masked by `kill n1` at 1 s"),
+        ("at=1, for=3, pause='n1'; at=1, for=3, kill='n1'", 4, "masked by `kill n1`"),
+        ("at=0, for=0.3, kill='n1'; at=0.1, for=0.2, pause='n1'", 5, "masked by `kill n1`"),
+        ("at=1, for=3, kill='all'; at=2, for=1, pause='leader'", 5, "masked by `kill all`"),
+        ("at=1, for=3, kill='n2'; at=2, for=5, reset='n1 > n2'", 5, "masked by `kill n2`"),
+        ("at=1, for=3, pause='n2'; at=2, for=1, cut='n2'", 5, "masked by `pause n2`"),
+        ("at=1, for=3, cut='n2'; at=2, for=1, delay='n1 > n2', ms=5", 5, "masked by `cut n2`"),
+        ("at=1, for=3, throttle='n2', kib=9; at=1, for=3, throttle='all', kib=5", 4, "masked by `throttle all 5 kib`"),
+        ("at=1, for=8, cut='n1'; at=2, for=60, cut='n1'", 5, "masked by `cut n1`"),
+        ("at=1, for=2, cut='n1'; at=2, for=3, cut='n2'; at=2, for=1, cut='n3'", 6, "`cut n1` at 1 s and `cut n2` at 2 s"),
+    ],
+)
+def test_a_fault_that_can_have_no_effect_is_rejected_with_the_cause(faults: str, line: int, cause: str) -> None:
+    with pytest.raises(ScheduleInvalid, match=f"line {line}: `.*` can have no effect: .*{cause}"):
+        read(written(faults))
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        "at=1, kill='n1'; at=2, wipe='n2'; at=3, reset='all'",
+        "at=1, for=3, kill='n1'; at=2, for=3, pause='n1'",
+        "at=1, for=3, kill='n1'; at=2, wipe='n1'",
+        "at=1, for=3, pause='n1'; at=2, reset='n1'; at=3, kill='n1'",
+        "at=1, for=5, kill='leader'; at=3, for=1, pause='leader'; at=3, for=1, cut='n1 > leader'",
+        "at=1, for=3, delay='n1', ms=5; at=1, for=3, delay='n1', ms=5",
+    ],
+)
+def test_faults_that_each_add_something_may_overlap(faults: str) -> None:
+    assert len(read(written(faults)).faults) == faults.count(";") + 1
+
+
+def test_a_single_node_has_no_link_to_cut() -> None:
+    with pytest.raises(ScheduleInvalid, match="no link between two nodes"):
+        read(written("at=1, for=1, cut='all'", nodes=1))
+
+
+def test_faults_in_an_existing_cluster_follow_each_other_and_so_mask_nothing() -> None:
+    assert read(written("at=1, for=3, kill='n1'; at=2, for=1, pause='n1'"), ["n1", "n2", "n3"]).faults
 
 
 def test_invalid_toml_is_reported_with_its_line() -> None:
