@@ -22,7 +22,7 @@ class Replica(SimpleNamespace):
         with_real(self, "wake")
         raft = {"leader": 1, "role": Role.FOLLOWER, "commit_index": 10, "last_index": 99, "deadline_ms": deadline_ms} | raft
         self.raft = SimpleNamespace(config=SimpleNamespace(notice_after_ms=20), **raft)
-        self.request_tracker = Mock(watched=False, has_connection_news=False)
+        self.request_tracker = Mock(watched=False, has_connection_news=False, needs_step=False)
         self.fanout, self.leader_tasks = SimpleNamespace(unserved=False, visited=False), SimpleNamespace(alarms=None)
 
     deadline_ms = wakes_ms = property(lambda self: self.raft.deadline_ms)

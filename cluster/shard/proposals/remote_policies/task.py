@@ -8,6 +8,7 @@ Invariants
   they resume with a full view.
 - A verdict is used only while its lease lasts, and at most `GRACE_MS` after its subscription was interrupted or in doubt.
 - A document has a verdict only while it is among the permit's users, or while a run that began before then is paused.
+- Each permit has an idle timer, unless its principal watches all of its users. The end of such a watch restarts the timer.
 """
 
 from __future__ import annotations
@@ -102,7 +103,9 @@ class RemotePolicyTask(LeaderTask):
         "_released",
         "_retry",
         "_table",
+        "_unarmed",
         "_untimed",
+        "_watched",
         "waiting",
     )
 
@@ -121,6 +124,7 @@ class RemotePolicyTask(LeaderTask):
         self._checks = checks
         checks.remote_policies = self
         self._fanout = fanout
+        fanout.on_departure = self._on_departure
         self._retry = retry
         self._reconsider: Callable[[Name, str], None] = lambda name, principal: None
         self._now_ms = 0.0
@@ -134,9 +138,13 @@ class RemotePolicyTask(LeaderTask):
         self._examinable = EXAMINED_MAX
         """The allowance that earlier searches for an unused permit have left."""
         self._untimed: list[_Permit] = []
-        """The new permits, whose timers the next step starts."""
+        """The new permits, whose timeouts the next step starts."""
         self._idle: OrderedDict[_Permit, float] = OrderedDict()
         """When each permit has its next idle check, earliest first."""
+        self._unarmed: dict[_Permit, None] = {}
+        """The permits whose idle timers the next step starts."""
+        self._watched: dict[tuple[Name, Principal], dict[_Permit, None]] = {}
+        """The permits that an idle check has found in use by a watch, by document and viewer."""
 
         self.waiting = waiting.row(Obstacle.VERDICTS)
         self._queued: dict[Name, set[str]] = {}
@@ -277,11 +285,20 @@ class RemotePolicyTask(LeaderTask):
         permit = self._permits.get(question) or self._request(question, name)
         permit.used_ms = self._now_ms
         permit.is_claimed = True
+        self._arm(permit)
         self._permits.move_to_end(question)
         self._by_principal[who].move_to_end(question)
         if permit.is_awaited:
             permit.waiters.add(name)
         return permit
+
+    def _arm(self, permit: _Permit) -> None:
+        if permit not in self._idle:
+            self._unarmed[permit] = None
+
+    def _on_departure(self, name: Name, who: Principal) -> None:
+        for permit in self._watched.pop((name, who), NO_ITEMS):
+            self._arm(permit)
 
     def _request(self, question: _Question, name: Name) -> _Permit:
         assert question not in self._permits, "all documents of a space share one permit"
@@ -336,7 +353,7 @@ class RemotePolicyTask(LeaderTask):
     @property
     def step_ms(self) -> float:
         """See LeaderTask."""
-        if self._table.arrived or self._untimed or self._released:
+        if self._table.arrived or self._untimed or self._unarmed or self._released:
             return -math.inf
         return min(self._table.deadline_ms, self._idle_ms)
 
@@ -359,8 +376,10 @@ class RemotePolicyTask(LeaderTask):
         self._now_ms = now_ms
         for permit in self._untimed:
             self._table.wait(permit, now_ms)
-            self._idle[permit] = now_ms + IDLE_MS
         self._untimed.clear()
+        for permit in self._unarmed:
+            self._idle[permit] = now_ms + IDLE_MS
+        self._unarmed.clear()
 
         for permit in self._table.advance(now_ms, CHANGES_AT_ONCE):
             self._handle(permit, turn)
@@ -427,10 +446,17 @@ class RemotePolicyTask(LeaderTask):
         self._reconsider(name, permit.order.caller)
 
     def _check_idle(self, permit: _Permit) -> None:
-        for name, was_used in list(permit.users.items()):  # a watch that has passed `check` may not be open yet
+        who = permit.question.who
+        watched = 0
+        for name, was_used in list(permit.users.items()):
             permit.users[name] = False
-            if not was_used and not self._fanout.is_viewer(name, permit.question.who):
+            if self._fanout.is_viewer(name, who):
+                self._watched.setdefault((name, who), {})[permit] = None
+                watched += 1
+            elif not was_used:  # a watch that has passed `check` may not be open yet
                 self._take_back(permit, name)
+        if watched and watched == len(permit.users):
+            return
         if permit.users or self._now_ms < permit.used_ms + IDLE_MS or not self._close_if_unused(permit):
             self._idle[permit] = self._now_ms + IDLE_MS
 
@@ -444,6 +470,7 @@ class RemotePolicyTask(LeaderTask):
             del self._by_principal[permit.question.who]
         self._denied.pop(permit.question, None)
         self._idle.pop(permit, None)
+        self._unarmed.pop(permit, None)
         self._table.remove(permit)
         if not permit.has_ended:
             self.operations.append(permit.operation(Kind.UNWATCH))
@@ -451,6 +478,7 @@ class RemotePolicyTask(LeaderTask):
     def end(self, error: ClusterError, leader: str, turn: ReadyBuilder) -> list[Waiting]:
         """Withdraw all verdicts, and redirect the operations that still wait."""
         self._checks.remote_policies = None
+        self._fanout.on_departure = None
         for permit in self._permits.values():
             for name in list(permit.users):
                 self._withdraw(permit, name, error, turn)

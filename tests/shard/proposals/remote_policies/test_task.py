@@ -264,12 +264,33 @@ def test_a_failed_subscription_loses_its_verdict_and_is_reopened(monkeypatch):
     assert leader.check() == {AGENT: True}
 
 
-@pytest.mark.parametrize("is_viewer", [False, True])
-def test_a_permit_without_a_viewer_is_closed_after_a_whole_idle_period(is_viewer):
+def test_a_watched_permit_has_no_timer_until_that_viewer_leaves_or_another_document_uses_it():
     leader = Leader()
     leader.obtain(True)
-    leader.viewers.watching = {ANN} if is_viewer else set()
-    for is_open in True, is_viewer:
+    leader.viewers.is_viewer = lambda name, who: name == A
+    leader.advance(IDLE_MS)
+    leader.viewers.on_departure(A, Principal.parse(BOB))
+    leader.viewers.on_departure(("shop", "b"), Principal.parse(ANN))
+    assert (leader.subscribed, leader.task.step_ms) == ({ANN}, math.inf)
+
+    other = RemotePolicies([AGENT])
+    leader.documents.add("b").instance = SimpleNamespace(remote_policies=other)
+    assert leader.task.prepare_gate(other, ("shop", "b"), Principal.parse(ANN), lambda name, who: None)
+    for passed_ms in 0, IDLE_MS, IDLE_MS:
+        leader.advance(passed_ms)
+    assert (other.given, leader.subscribed, leader.task.step_ms) == ({}, {ANN}, math.inf)
+
+    leader.viewers.is_viewer = lambda name, who: False
+    leader.viewers.on_departure(A, Principal.parse(ANN))
+    for passed_ms in 0, IDLE_MS:
+        leader.advance(passed_ms)
+    assert leader.task.at_rest
+
+
+def test_a_permit_without_a_viewer_is_closed_after_a_whole_idle_period():
+    leader = Leader()
+    leader.obtain(True)
+    for is_open in True, False:
         assert leader.task.step_ms == leader.now_ms + IDLE_MS
         leader.advance(IDLE_MS)
         assert (bool(leader.subscribed), bool(leader.remote_policies.given), leader.task.at_rest) == (
