@@ -156,6 +156,8 @@ def test_the_proto_files_of_a_project_compile_together_and_replace_only_their_ow
         pytest.param(asking("Bank", "Notice(1)"), True, id="the same fields"),
         pytest.param(asking("Bank", "made", "made = Letter(1); "), True, id="a variable"),
         pytest.param(asking("Bank", "made()") + "def made() -> Letter:\n    return Letter(1)\n", True, id="a function"),
+        pytest.param(asking("Bank", "made", 'made = OpenDoor(1, "drop"); '), False, id="a variable of another type"),
+        pytest.param(asking("Bank", "made()") + "def made():\n    return Letter(1)\n", True, id="an unknown type"),
     ],
 )
 def test_a_worker_serves_only_the_spaces_that_may_ask_it(tmp_path, monkeypatch, bank, is_served):
