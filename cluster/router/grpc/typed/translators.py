@@ -28,6 +28,7 @@ VIEW_BYTES_MAX: Final = 1024 * 1024
 """Decoding JSON cannot be interrupted, so larger views need a window or DocumentService."""
 TRANSLATORS_MAX: Final = 256
 CODE_POLL_MS: Final = 50
+_NOT_PUNCTUATION: Final = bytes(range(256)).translate(None, b",[{")
 
 
 class Translators:
@@ -88,7 +89,7 @@ def is_quick(json: bytes) -> bool:
     """Whether JSON may be translated on the event loop. Its punctuation bounds the number of its values."""
     if len(json) <= INLINE_BYTES_MAX:
         return True
-    return len(json) <= SPARSE_BYTES_MAX and sum(map(json.count, b",[{")) <= SPARSE_VALUES_MAX
+    return len(json) <= SPARSE_BYTES_MAX and len(json.translate(None, _NOT_PUNCTUATION)) <= SPARSE_VALUES_MAX
 
 
 def check_view(size: int) -> None:
