@@ -84,7 +84,9 @@ class _Device:
         opening = wire.WorkOpen(space=SPACE, take=source.choice((1, 2, 5)), lease_ms=source.choice((1_000, 3_000)))
         is_silent = False
         if node.core.metadata.current.protocol >= PROTOCOL_VERSION:
-            opening.key = self._key
+            if self._key:
+                opening.ClearField("space")
+                opening.document.CopyFrom(wire.Document(space=SPACE, key=self._key))
             is_silent = not self._key or source.random() < 0.7
         self._stream = _DeviceStream(self._devices, node, self._principal, opening, self._came, is_silent=is_silent)
         world.opened(self._stream)
@@ -153,7 +155,8 @@ class _DeviceStream(WorkStream):
         return frame
 
     async def write(self, response: Any) -> None:
+        key = self._opening.document.key
         for leased in response.asks:
-            if self._principal != PRINCIPAL or self._opening.key not in ("", leased.document.key):
-                self._faults.append(f"{self._principal} got an ask of {leased.document.key} for the key {self._opening.key!r}")
+            if self._principal != PRINCIPAL or key not in ("", leased.document.key):
+                self._faults.append(f"{self._principal} got an ask of {leased.document.key} for the key {key!r}")
         await super().write(response)

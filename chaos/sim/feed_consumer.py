@@ -2,7 +2,7 @@
 
 It occasionally resumes from an earlier copy and its token, as if it had restarted. It must never receive an older value after a
 newer one, and its copy must match the documents once the cluster has converged. Whenever the feed has caught up, the copy must
-have every write that was acknowledged before that pass over the shards began.
+have every write that was acknowledged before the last request.
 """
 
 from __future__ import annotations
@@ -50,8 +50,7 @@ class FeedConsumer(Observer):
         """The last number received for each document."""
         self._rests = False
         self._due: dict[str, int] = {}
-        """The numbers that were acknowledged before the current pass began. Empty if it was resumed from a saved token."""
-        self._begins_pass = True
+        """The numbers that were acknowledged before the current request."""
 
     def begin(self) -> None:
         self.world.after(PAUSE_MS, "call", self._ask)
@@ -70,9 +69,7 @@ class FeedConsumer(Observer):
         if self._rests:
             self.world.after(PAUSE_MS, "call", self._ask)
             return
-        if self._begins_pass:
-            self._due = self.world.aggregates.acknowledged()
-            self._begins_pass = False
+        self._due = self.world.aggregates.acknowledged()
         payload = msgspec.json.encode(self._after)
         operation = Operation(0, Kind.QUERY, aggregates.SPACE, "", _WHO, aggregates.AGGREGATE, payload)
         UnaryCall(self.world, self._source, operation, self._answered).start()
@@ -93,21 +90,18 @@ class FeedConsumer(Observer):
         self._after = page["after"]
         if not page["more"]:
             self._check_caught_up()
-            self._begins_pass = True
         chance = self._source.random()
         if chance < SAVED_SHARE:
             self._saved = (self._after, dict(self._copy))
         elif chance < 2 * SAVED_SHARE:
             self._after, self._copy = self._saved[0], dict(self._saved[1])
-            self._due = {}
-            self._begins_pass = False
         self.world.after(0.0 if page["more"] else PAUSE_MS, "call", self._ask)
 
     def _check_caught_up(self) -> None:
         for key, due in self._due.items():
             number = self._copy.get(key, 0)
             if number < due and not self._may_lack(key, number):
-                raise Violation("feeds", f"a feed has caught up with {number} for {key}, which had {due} before the pass")
+                raise Violation("feeds", f"a feed has caught up with {number} for {key}, which had {due} before the request")
 
     def _may_lack(self, key: str, number: int) -> bool:
         """Whether a document may have a lower number than before, because it is omitted or was deleted."""

@@ -844,9 +844,8 @@ class FeedResponse(_message.Message):
     after: _builtins.str
     """The token to pass as `after` in the next request."""
     more: _builtins.bool
-    """Whether more changes may be available now. If false, wait briefly before the next request: the feed has caught up. It has
-    delivered every change that was acknowledged before the previous such response, or before the request without a token. A
-    consumer that resumes from a saved token has therefore caught up at the second such response.
+    """Whether more changes may be available now. If false, the feed has caught up: it has delivered every change that was
+    acknowledged before this request. Wait briefly before the next one.
     """
     def __init__(
         self,
@@ -1174,9 +1173,9 @@ class WorkOpen(_message.Message):
     TAKE_FIELD_NUMBER: _builtins.int
     LEASE_MS_FIELD_NUMBER: _builtins.int
     UNDOES_FIELD_NUMBER: _builtins.int
-    KEY_FIELD_NUMBER: _builtins.int
+    DOCUMENT_FIELD_NUMBER: _builtins.int
     space: _builtins.str
-    """The space whose asks the worker handles."""
+    """The space whose asks the worker handles. Must be empty if `document` is set."""
     take: _builtins.int
     """The maximum number of asks that the worker holds concurrently, from 1 to 1000. 0 means 1."""
     lease_ms: _builtins.int
@@ -1189,10 +1188,12 @@ class WorkOpen(_message.Message):
     an undo ask is `undo:` followed by the ID of the original ask. The request of an undo ask is `{"request": ..., "value":
     ...}`, with the original request and the discarded answer. Any answer closes an undo ask.
     """
-    key: _builtins.str
-    """If set, the worker receives only the asks of the document with this key, as a device does. Such a stream costs nothing on the
-    other shards. The document need not exist yet.
-    """
+    @_builtins.property
+    def document(self) -> Global___Document:
+        """Instead of `space`, the one document whose asks the worker handles, as a device does. Such a stream costs nothing on the other
+        shards. The document need not exist yet. A gateway that does not know this field rejects the stream, because it has no space.
+        """
+
     def __init__(
         self,
         *,
@@ -1200,11 +1201,11 @@ class WorkOpen(_message.Message):
         take: _builtins.int = ...,
         lease_ms: _builtins.int = ...,
         undoes: _builtins.bool = ...,
-        key: _builtins.str = ...,
+        document: Global___Document | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "lease_ms", b"lease_ms", "space", b"space", "take", b"take", "undoes", b"undoes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "lease_ms", b"lease_ms", "space", b"space", "take", b"take", "undoes", b"undoes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,7 +3,6 @@
 from contextlib import aclosing
 
 import msgspec
-import pytest
 
 from cluster.client import connect
 from cluster.v1 import documents_pb2 as wire
@@ -26,8 +25,8 @@ async def test_only_the_last_change_of_a_page_advances_the_cursor(monkeypatch):
     assert cursors == ["start", "start", "middle", "middle", "end"]
 
 
-@pytest.mark.parametrize(("after", "expected"), [("", [False, True, False, True]), ("saved", [False, False, False, True])])
-async def test_a_feed_has_caught_up_after_a_pass_that_it_began_itself(monkeypatch, after, expected):
+async def test_a_feed_has_caught_up_whenever_there_is_no_more(monkeypatch):
+    after, expected = "saved", [False, True, False, True]
     more = iter([True, False, True, False])
 
     async def call(client, service, method, request, response, **options):

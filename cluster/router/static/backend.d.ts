@@ -31,7 +31,7 @@ export interface FeedPage<V = any> {
   readonly changes: FeedChange<V>[];
   /** The token from which to resume once this page has been processed. */
   readonly after: string;
-  /** Whether the feed has delivered every change that was acknowledged before it was opened, and before its previous such page. */
+  /** Whether the feed has delivered every change that was acknowledged before this page was requested. */
   readonly caughtUp: boolean;
 }
 

@@ -25,7 +25,6 @@ export async function* feedPages(client, space, aggregate, { after = "", signal,
   const [unknown] = Object.keys(others);
   if (unknown) throw new TypeError(`feed has no option \`${unknown}\`: it has after and signal`);
   checkStrings({ space, aggregate, after });
-  let isWholePass = !after; // a saved token may be from the middle of a pass over the shards
   for (;;) {
     let page;
     try {
@@ -36,12 +35,10 @@ export async function* feedPages(client, space, aggregate, { after = "", signal,
       if (error.retryable) continue;
       throw error;
     }
-    const rows = JSON.parse(page.text(1)), next = page.text(2), more = page.integer(3);
+    const rows = JSON.parse(page.text(1)), next = page.text(2), caughtUp = !page.integer(3);
     const changes = rows.map((row) => ({ ...row, after: row === rows.at(-1) ? next : after })); // `next` would skip the rest of the page
-    const caughtUp = isWholePass && !more;
     yield { changes, after: next, caughtUp };
     after = next;
-    isWholePass ||= !more;
     if (caughtUp) await sleep(POLL_MS);
   }
 }

@@ -1,7 +1,7 @@
 """Finds the document classes whose asks a worker function may receive, so that `moot worker` polls no other spaces.
 
-The recipient of an ask is a run-time value, so only its request can rule a class out. A request without a known record counts as
-a match, because an ask that no worker requests is never answered.
+The recipient of an ask is a run-time value, so only its request can rule a class out. A request without a known record counts
+as a match, because an ask that no worker requests is never answered.
 """
 
 from __future__ import annotations

@@ -18,10 +18,11 @@ BUSY = Failure("UNAVAILABLE", "", True, "no")
 
 
 class Device:
-    def __init__(self, key="a", *, is_silent=True, protocol=PROTOCOL_VERSION, take=2):
+    def __init__(self, key="a", *, is_silent=True, protocol=PROTOCOL_VERSION, take=2, **opening):
         self.backend = Backend()
         self.backend.protocol = protocol
-        self.call = Call(wire.WorkRequest(open={"space": "text", "key": key, "take": take}))
+        served = {"document": {"space": "text", "key": key}} if key else {"space": "text"}
+        self.call = Call(wire.WorkRequest(open={**served, "take": take, **opening}))
         self.task = asyncio.ensure_future(Worker(self.backend, Caller("door@device"), self.call, is_silent=is_silent).run())
 
     def find(self, field):
@@ -108,6 +109,8 @@ async def test_a_silent_worker_that_does_not_read_gets_no_more_asks_when_its_lea
         ({"protocol": PROTOCOL_VERSION - 1, "is_silent": False}, InvalidRequest, "by key.*finish-upgrade"),
         ({"protocol": PROTOCOL_VERSION - 1, "key": ""}, InvalidRequest, "server stream.*finish-upgrade"),
         ({"key": "a" * 10_000}, InvalidName, "key"),
+        ({"document": {"space": "text"}}, InvalidName, "key"),
+        ({"space": "text"}, InvalidRequest, "not both"),
     ],
 )
 async def test_a_stream_that_cannot_be_served_fails_before_it_opens(options, error, text):

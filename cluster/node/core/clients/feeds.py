@@ -3,8 +3,11 @@
 The consumer holds all cursors in a token, so nodes keep no state. A cursor belongs to a hash range, so a token stays valid when
 shards move or split: both halves of a split shard resume from its cursor.
 
-A *pass* is a series of requests that visits every shard once. Invariant: `more` is false only after a pass that has read
-every shard to its end, and so has delivered every change that was acknowledged before the pass began.
+A *pass* is a series of requests that visits every shard once. The consumer may have paused anywhere in it, so the request that
+could end it queries the earlier shards again.
+
+Invariant: `more` is false only if one request has read every shard to its end. The feed has then delivered every change that
+was acknowledged before that request.
 """
 
 from __future__ import annotations
@@ -25,7 +28,9 @@ from cluster.shard.map.map import Shard
 from cluster.shard.reads.changes import ChangePage, Cursor
 
 SHARDS_AT_ONCE = 64
-"""The maximum number of shards that one request queries. Each returns about 32 KiB."""
+"""The number of shards by which one request advances a pass. Each returns about 32 KiB."""
+REVISITED_BYTES_MAX: Final = 1 << 20
+"""The size of the changes that a response takes from the earlier shards of its pass. The rest waits for the next pass."""
 TOKEN_BYTES_MAX: Final = 1 << 20
 
 
@@ -62,6 +67,10 @@ class MergedChanges:
         behind = [shard for shard in shards if shard.end > token.begin] or shards
         asked = behind[:SHARDS_AT_ONCE]
         self._next = asked[-1].end % HASH_SPACE
+        self._begin = asked[0].start
+        self._room_bytes = REVISITED_BYTES_MAX
+        if not self._next and not token.more:
+            asked = list(shards)
         self.asked = [(shard, msgspec.json.encode(self._cursors[shard.end])) for shard in asked]
         self._changes: list[Raw] = []
         self._more = token.more
@@ -69,6 +78,12 @@ class MergedChanges:
     def absorb(self, part: bytes) -> None:
         """Merge one shard's changes and advance its cursor."""
         found = _decode_part(part)
+        if found.end <= self._begin:
+            self._room_bytes -= sum(map(len, found.changes))
+            if self._room_bytes < 0:
+                self._more = True
+                return
+
         self._cursors[found.end] = found.cursor
         self._changes += found.changes
         self._more |= found.more

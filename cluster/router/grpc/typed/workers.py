@@ -58,7 +58,13 @@ class WorkCall:
         await self._call.write(await self._translate(Translator.work, message, requests))
 
     def _opening(self, given: Any, *, undoes: bool = False) -> wire.WorkOpen:
-        return wire.WorkOpen(space=self._space, key=given.key, take=given.take, lease_ms=given.lease_ms, undoes=undoes)
+        opening = wire.WorkOpen(take=given.take, lease_ms=given.lease_ms, undoes=undoes)
+        if given.key:
+            opening.document.space = self._space
+            opening.document.key = given.key
+        else:
+            opening.space = self._space
+        return opening
 
     async def _translate(self, encode: Callable[[Translator, Any], bytes], message: Message, requests: bytes) -> bytes:
         """Encode asks for the newest code that has any, so that the stream outlasts deployments. requests: their JSON."""

@@ -29,7 +29,33 @@ def test_shards_are_visited_in_turns_and_there_is_more_until_a_whole_pass_has_no
         assert msgspec.json.encode(result["changes"]) == msgspec.json.encode(list(asked))
         pages.append((asked, result["more"]))
 
-    assert pages == [({1: 0, 2: 0}, True), ({3: 0}, True), ({1: 1, 2: 1}, True), ({3: 2}, False)]
+    assert pages == [({1: 0, 2: 0}, True), ({3: 0}, True), ({1: 1, 2: 1}, True), ({1: 3, 2: 3, 3: 2}, False)]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_feed_that_has_no_more_lacks_nothing_wherever_its_consumer_paused(monkeypatch, seed):
+    source = random.Random(seed)
+    monkeypatch.setattr(feeds, "SHARDS_AT_ONCE", source.randint(1, 2))
+    monkeypatch.setattr(feeds, "REVISITED_BYTES_MAX", source.choice([0, 4, 100]))
+    written = {shard.end: [] for shard in SHARDS}
+    after, delivered, more = "", [], True
+    for number in range(100, 140):
+        if number < 130 and source.random() < 0.5:
+            written[source.choice(SHARDS).end].append(number)
+        merged = MergedChanges(MARK, after, SHARDS)
+        for shard, cursor in source.sample(merged.asked, len(merged.asked)):
+            log = written[shard.end]
+            unread = log[msgspec.json.decode(cursor)[1] :]
+            merged.absorb(msgspec.json.encode(ChangePage(shard.end, Cursor(index=len(log)), False, unread)))
+
+        result = merged.result()
+        after, more = result["after"], result["more"]
+        changes = msgspec.json.decode(msgspec.json.encode(result["changes"]))
+        revisited = [each for shard, _ in merged.asked[: -feeds.SHARDS_AT_ONCE] for each in written[shard.end]]
+        assert 3 * len(set(changes) & set(revisited)) <= feeds.REVISITED_BYTES_MAX
+        delivered += changes
+        assert more or sorted(delivered) == sorted(each for log in written.values() for each in log)
+    assert len(delivered) == sum(map(len, written.values()))
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -224,11 +224,11 @@ def test_a_node_that_does_not_know_of_a_split_yet_loses_no_cursor(monkeypatch: p
         merged = feeds.MergedChanges(b"", after, parts)
         asked += [(one.shard, cursor_of(cursor).index) for one, cursor in merged.asked]
         after = page_of(after, parts, ChangePage(shard.end, Cursor(0, 300), False, []))
-    assert asked == [(2, 98), (3, 97)]
+    assert asked == [(2, 98), (1, 200), (2, 300), (3, 97)]
 
 
 def page_of(after: str, shards: list[Shard], part: ChangePage) -> str:
-    """The token behind the next page, for which one shard is asked."""
+    """The token behind the next page, to which one shard contributes."""
     merged = feeds.MergedChanges(b"", after, shards)
     merged.absorb(msgspec.json.encode(part))
     token = merged.result()["after"]
