@@ -116,11 +116,14 @@ class Disk(MemoryEngine):
         self.corrupt(family, key, bytes(value))
         return key
 
-    def corrupt_indexes(self, share: float, place: random.Random) -> None:
-        """Flip one bit in each of a share of the values in the indexes of aggregates."""
+    def corrupt_indexes(self, share: float, place: random.Random) -> bool:
+        """Flip one bit in each of a share of the values in the indexes of aggregates. Returns whether any was flipped."""
+        has_flipped = False
         for key in filter(is_index_key, self.keys(Family.WAITS)):
             if place.random() < share and self.flip_bit(Family.WAITS, place, [key]):
                 self.rotten_indexes[self._tables[Family.WAITS].values[key]] = self.rotten.pop((Family.WAITS, key))
+                has_flipped = True
+        return has_flipped
 
     def misdirect(self, family: Family, place: random.Random) -> bytes | None:
         """Simulate a misdirected write: copy one value over another. Returns the overwritten key, or None if nothing changed.
