@@ -18,6 +18,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Generator, Iterator, Sequence
+from contextlib import nullcontext
 from datetime import datetime
 from importlib import import_module
 from importlib.abc import MetaPathFinder
@@ -44,8 +45,13 @@ SHOWN_MAX: Final = 20
 """The number of most recent commands per document that a failure report shows."""
 PAYLOAD_CHARACTERS: Final = 100
 MISSED: Final = "moot_missed"
-"""The name of the test property that lists what a chaos test never exercised."""
+"""The name of the test property that lists what a chaos test exercised rarely or never."""
 OWN_TABLE: Final = b"tool.moot"
+_RUNNERS: Final = (
+    ("chaos.authored.single_node", "run", "on one node"),
+    ("chaos.sim.authored_seeds", "run_seed", "in a cluster"),
+)
+"""The module and function of each runner of chaos tests, and its name in lines of progress. Each module also has `shrink`."""
 _BEGAN: Final = pytest.StashKey[int]()
 _SEED: Final = pytest.StashKey[int]()
 _FINDER: Final = pytest.StashKey[Any]()
@@ -143,22 +149,35 @@ class RunChaos:
     def __call__(self, chaos: type[Chaos[Any]]) -> None:
         """Run a chaos test with each seed, first on `simulate()` and then in a simulated cluster.
 
-        The seeds are fixed, so the test is not flaky. Raises AssertionError with a report for the first failing seed, and
-        TypeError if the class is not a chaos test.
+        The seeds are fixed, so the test is not flaky. Raises AssertionError with the shortest run of the first failing seed,
+        and TypeError if the class is not a chaos test.
         """
         __tracebackhide__ = True
         declaration = import_module("cluster.chaos.declaration").read_declaration(chaos)
         reached = import_module("chaos.authored.coverage").ChaosCoverage()
-        seeds = range(self.first, self.first + self.runs)
-        ways = (("chaos.authored.single_node", "run"), ("chaos.sim.authored_seeds", "run_seed"))
-        for module, name in ways:
-            run = getattr(import_module(module), name)
-            for failure in filter(None, (run(declaration, seed, reached) for seed in seeds)):
-                again = f"pytest '{self._test.nodeid}' --moot-seed {failure.seed} --chaos-seeds 1"
-                message = import_module("chaos.authored.report").failure_text(failure, again)
-                raise AssertionError(message) from failure.cause
-        for line in reached.missed(declaration):
+        lines = import_module("chaos.authored.progress").ProgressLines(self._show)
+        for module, name, place in _RUNNERS:
+            runner = import_module(module)
+            for number, seed in enumerate(range(self.first, self.first + self.runs), 1):
+                on_progress = lines.of(f"{chaos.__name__} {place}: seed {number} of {self.runs}")
+                failure = getattr(runner, name)(declaration, seed, reached, on_progress)
+                if failure is not None:
+                    failure = runner.shrink(declaration, failure, lines.of(f"{chaos.__name__} {place}: shrinking seed {seed}"))
+                    again = f"pytest '{self._test.nodeid}' --moot-seed {seed} --chaos-seeds 1"
+                    message = import_module("chaos.authored.report").failure_text(failure, again)
+                    raise AssertionError(message) from failure.cause
+        for line in (*reached.settling(declaration), *reached.missed(declaration)):
             self._test.user_properties.append((MISSED, f"{chaos.__name__}: {line}"))
+
+    def _show(self, line: str) -> None:
+        """Write a line to the terminal, although pytest captures the test's output."""
+        plugins = self._test.config.pluginmanager
+        reporter = plugins.get_plugin("terminalreporter")
+        capture = plugins.get_plugin("capturemanager")
+        if reporter is not None:
+            with nullcontext() if capture is None else capture.global_and_fixture_disabled():
+                reporter.write_line(line)
+                reporter.flush()
 
 
 @pytest.fixture

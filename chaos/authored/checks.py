@@ -65,6 +65,8 @@ def made(declaration: Declaration) -> Chaos[Any]:
 def check(test: Chaos[Any], checks: Sequence[Callable[..., None]], *given: Any) -> None:
     """Run checks of a test. Raises Violation for the first one that fails."""
     for each in checks:
+        if test._moot_checked is not None:
+            test._moot_checked(each.__name__)
         try:
             with repeatable(lambda name=each.__name__: name):  # type: ignore[misc]
                 each(test, *given)

@@ -7,9 +7,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from cluster.foundation.humanize import counted
 from cluster.ids import Position
 
 LINES_SHOWN: Final = 15
+SHRUNK_LINES_SHOWN: Final = 60
+"""The limit for a run that was shrunk, in which every step matters."""
+NEXT_STATE: Final = "\n         "
+"""Separates the states of several documents in a report."""
 CHARACTERS_MAX: Final = 2_000
 LONG_MS: Final = 3_600_000.0
 """The elapsed time from which log lines show days and hours instead of milliseconds."""
@@ -24,6 +29,7 @@ class Failure:
     state: the state or view that failed a check.
     log: the events up to the failure, one per line.
     cause: the author's exception, if known.
+    shrunk: a line that describes how far the run was shrunk, if it was.
     """
 
     seed: int
@@ -32,6 +38,7 @@ class Failure:
     state: str
     log: Sequence[str]
     cause: BaseException | None = None
+    shrunk: str = ""
 
 
 def moment(passed_ms: float) -> str:
@@ -83,17 +90,23 @@ def legible(value: Any, room: int = 90, indent: str = "") -> str:
     return "\n".join([begin, ",\n".join(lines), f"{indent}{end}"])
 
 
-def failure_text(failure: Failure, again: str, shrunk: str = "", *, whole: bool = False) -> str:
+def shrunk_line(before: tuple[int, int], after: tuple[int, int], runs: int) -> str:
+    """Describe how far a run was shrunk. `before` and `after` are its numbers of faults and steps."""
+    drawn = f"{counted(before[0], 'fault')} and {counted(before[1], 'step')}"
+    return f"shrunk from {drawn} to {after[0]} and {after[1]}, in {counted(runs, 'run')}"
+
+
+def failure_text(failure: Failure, again: str, *, whole: bool = False) -> str:
     """Format the report of one failure.
 
     again: the command that reproduces it.
-    shrunk: a line that describes how far the run was shrunk.
     whole: whether to include the complete log.
     """
-    shown = failure.log if whole else failure.log[-LINES_SHOWN:]
+    lines_max = SHRUNK_LINES_SHOWN if failure.shrunk else LINES_SHOWN
+    shown = failure.log if whole else failure.log[-lines_max:]
     left_out = len(failure.log) - len(shown)
     lines = [f"seed {failure.seed} FAILED  {failure.check}: {failure.what}"]
-    lines += [shrunk] if shrunk else []
+    lines += [failure.shrunk] if failure.shrunk else []
     lines += [f"... {left_out} earlier lines"] if left_out else []
     lines += shown
     lines += [f"state    {failure.state}"] if failure.state else []

@@ -48,6 +48,9 @@ AMBIENT: tuple[tuple[Any, str], ...] = (
 )
 """What is forbidden: (module or class, name)."""
 
+_EXEMPT: set[int] = set()
+"""The threads that are inside `unsealed`."""
+
 
 class AmbientAccess(BaseException):
     """The error raised when simulated code uses a real clock, a socket, a thread or global randomness.
@@ -70,7 +73,7 @@ def sealed() -> Iterator[None]:
 
     def forbid(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         def raising(*arguments: Any, **options: Any) -> Any:
-            if threading.get_ident() != owner:
+            if threading.get_ident() != owner or owner in _EXEMPT:
                 return original(*arguments, **options)
             raise AmbientAccess(name)
 
@@ -86,3 +89,14 @@ def sealed() -> Iterator[None]:
         logging.disable(disabled)
         for place, name, original in kept:
             setattr(place, name, original)
+
+
+@contextmanager
+def unsealed() -> Iterator[None]:
+    """Allow AMBIENT to this thread again, for code that only observes a simulation."""
+    thread = threading.get_ident()
+    _EXEMPT.add(thread)
+    try:
+        yield
+    finally:
+        _EXEMPT.discard(thread)

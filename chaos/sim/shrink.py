@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from chaos.authored.shrinking import shrink_list
 from chaos.authored.steps import Step
 from chaos.plans.aimed import Trigger
 from chaos.plans.disasters import Disaster
@@ -139,22 +140,7 @@ class Shrinker:
         return failed
 
     def _shrink_list(self, items: Sequence[Item], with_items: Callable[[Sequence[Item]], Scenario]) -> None:
-        """Try to leave out parts of a list, from half of it down to single items."""
-        if items and self._fails(with_items(())):
-            return
-        parts = 2
-        while len(items) >= 2:
-            length = max(1, len(items) // parts)
-            for start in range(0, len(items), length):
-                kept = [*items[:start], *items[start + length :]]
-                if self._fails(with_items(kept)):
-                    items = kept
-                    parts = max(parts - 1, 2)
-                    break
-            else:
-                if length == 1:
-                    return
-                parts = min(len(items), parts * 2)
+        shrink_list(items, lambda kept: self._fails(with_items(kept)))
 
     def _shorten_faults(self) -> None:
         for place in range(len(self.best.scenario.faults)):

@@ -144,10 +144,11 @@ class Connection:
             self._session = self._machine.session
             self._step(Connected(StreamLimits(), self._machine.session))
 
-    def submit(self, kind: Kind, channel: str, payload: bytes) -> int:
-        """Send an operation, and return the ticket for its reply."""
+    def submit(self, kind: Kind, channel: str, payload: bytes, document: DocumentId | None = None) -> int:
+        """Send an operation to the connection's document or another one, and return the ticket for its reply."""
         self._tickets += 1
-        self._step(Submitted([Intent(self._tickets, kind, self._space, self._key, channel, payload)]))
+        space, key = document or (self._space, self._key)
+        self._step(Submitted([Intent(self._tickets, kind, space, key, channel, payload)]))
         return self._tickets
 
     def reply(self, ticket: int) -> Reply | None:

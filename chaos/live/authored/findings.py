@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from chaos.authored.coverage import ChaosCoverage
 from chaos.checkers.violation import Violation
 from chaos.live.authored.record import FailedCheck
 from cluster.ids import Position
@@ -20,13 +21,12 @@ class Findings:
     """The violations that a live run has found so far. Only the first violation of each check is kept.
 
     over: set when the actors (simulated users) must stop, which is at the end of the run or at the first violation.
-    reached: the labels that the test has reported with `reached()`.
     """
 
     def __init__(self) -> None:
         self.over = asyncio.Event()
         self.violations: list[FailedCheck] = []
-        self.reached: set[str] = set()
+        self.coverage = ChaosCoverage()
         self.begin()
 
     def begin(self) -> None:

@@ -84,6 +84,7 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     positions: the number of document states checked.
     missed: the test's `reached()` labels that the run did not reach.
     topology: the command-line options that placed the nodes in regions, if any.
+    marks: the run's coverage (see `ChaosCoverage`), except for the outcomes of `calls`.
     """
 
     test: str
@@ -104,3 +105,4 @@ class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
     context: str = ""
     topology: str = ""
+    marks: dict[str, int] = {}

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections import defaultdict
-from collections.abc import Mapping, Set
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +15,7 @@ from cluster.foundation.humanize import counted
 from cluster.foundation.suggestions import moot
 
 if TYPE_CHECKING:
-    from chaos.sim.batch import Totals
+    from chaos.authored.coverage import ChaosCoverage
     from chaos.sim.run import Outcome
     from cluster.chaos.declaration import Declaration
 
@@ -30,6 +29,7 @@ def run_test(test_path: str, seeds: range, jobs: int) -> Exit:
     """Run a test with the given seeds and print the outcomes. Raises WrongUsage if the test does not exist."""
     _fix_hashes()
     declaration = load_chaos_test(test_path)
+    from chaos.authored.coverage import ChaosCoverage
     from chaos.sim.authored_seeds import draw_test
     from chaos.sim.batch import sweep
 
@@ -48,7 +48,7 @@ def run_test(test_path: str, seeds: range, jobs: int) -> Exit:
         first = {outcome.checker: outcome for outcome in reversed(totals.failures)}
         for outcome in list(first.values())[:SHOWN]:
             _show_shrunk(test_path, outcome)
-        _show_totals(declaration, totals)
+        show_outcomes(declaration, ChaosCoverage(totals.marks))
         failed = len(totals.failures)
         say(f"\n{failed} of {counted(totals.seeds, 'seed')} failed", "red" if failed else "green")
     return Exit.NO if totals.failures else Exit.DONE
@@ -106,12 +106,13 @@ def _fix_hashes() -> None:
 
 def load_chaos_test(test_path: str) -> Declaration:
     """Load the test at `FILE::CLASS`. Raises WrongUsage if it does not exist or its document cannot be deployed."""
-    from chaos.authored.code import versions_of
+    from chaos.authored.code import spaces_of, versions_of
     from chaos.authored.loading import NoSuchTest, load_test
 
     try:
         declaration = load_test(test_path)
         versions_of(declaration)
+        spaces_of(declaration)
     except (NoSuchTest, TypeError, ClusterError) as error:
         raise WrongUsage(str(error), next_step="see docs/authoring/chaos.md") from None
     return declaration
@@ -119,7 +120,7 @@ def load_chaos_test(test_path: str) -> Declaration:
 
 def _show_shrunk(test_path: str, outcome: Outcome) -> None:
     """Shrink a failing run and print the result."""
-    from chaos.authored.report import failure_text
+    from chaos.authored.report import failure_text, shrunk_line
     from chaos.sim import authored_parts as parts
     from chaos.sim.authored_seeds import draw_test, failure_of
     from chaos.sim.shrink import Shrinker
@@ -130,52 +131,27 @@ def _show_shrunk(test_path: str, outcome: Outcome) -> None:
         small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
     assert drawn.authored is not None
     assert small.scenario.authored is not None
-    faults = len(small.scenario.faults)
-    steps = len(small.scenario.authored.steps)
-    shrunk = (
-        f"shrunk from {counted(len(drawn.faults), 'fault')} and {counted(len(drawn.authored.steps), 'step')} "
-        f"to {faults} and {steps}, in {counted(small.runs, 'run')}"
-    )
+    before = (len(drawn.faults), len(drawn.authored.steps))
+    shrunk = shrunk_line(before, (len(small.scenario.faults), len(small.scenario.authored.steps)), small.runs)
     replay_command = _again(test_path, outcome.seed, ",".join(parts.names_of(small.scenario, drawn)))
-    out.lines(failure_text(failure_of(small.outcome), replay_command, shrunk))
+    out.lines(failure_text(replace(failure_of(small.outcome), shrunk=shrunk), replay_command))
     say("debug    the same with --pdb: stops where the check fails\n")
 
 
-def show_outcomes(declaration: Declaration, ended: Mapping[tuple[str, str], int], labels: Set[str]) -> None:
-    """Print which messages succeeded and which were refused.
-
-    ended: the count for each pair of channel and outcome.
-    labels: the labels that were reached.
-    """
-    from chaos.authored.coverage import ChaosCoverage
+def show_outcomes(declaration: Declaration, coverage: ChaosCoverage) -> None:
+    """Print which messages succeeded and which were refused, and what the runs did not cover."""
     from cluster.chaos.actor import DONE, UNKNOWN
 
-    ends: dict[str, dict[str, int]] = defaultdict(dict)
-    for (channel, outcome), count in ended.items():
-        ends[channel][outcome] = count
     grid = table("message", ">done", ">no answer", "refused")
-    for channel, counts in sorted(ends.items()):
+    for channel, counts in sorted(coverage.outcomes.items()):
         refused = sorted((-count, name) for name, count in counts.items() if name not in (DONE, UNKNOWN))
         refusals = ", ".join(f"{-count:,} {name}" for count, name in refused)
         grid.add(channel, f"{counts.get(DONE, 0):,}", f"{counts.get(UNKNOWN, 0):,}", refusals)
     out.print(grid)
-    reached = ChaosCoverage()
-    reached.messages = {name for name, counts in ends.items() if counts.get(DONE)}
-    reached.labels = set(labels)
-    for line in reached.missed(declaration):
+    for line in coverage.settling(declaration):
+        say(line)
+    for line in coverage.missed(declaration):
         say(line, "yellow")
-
-
-def _show_totals(declaration: Declaration, totals: Totals) -> None:
-    from chaos.sim.authored import ENDED, REACHED
-
-    marks = totals.marks
-    ended: dict[tuple[str, str], int] = {}
-    for mark, count in marks.items():
-        if mark.startswith(ENDED):
-            channel, _, outcome = mark.removeprefix(ENDED).rpartition(" ")
-            ended[channel, outcome] = count
-    show_outcomes(declaration, ended, {mark.removeprefix(REACHED) for mark in marks if mark.startswith(REACHED)})
 
 
 def _row(test_path: str, outcome: Outcome) -> dict[str, object]:

@@ -211,7 +211,7 @@ def _run(
 
 
 def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> None:
-    from chaos.authored.coverage import labels_of
+    from chaos.authored.coverage import ENDED, ChaosCoverage
     from chaos.authored.report import Failure, failure_text, state_line
 
     for broken in record.violations:
@@ -219,10 +219,8 @@ def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> 
         failure = Failure(record.seed or 0, broken.check, broken.what, state, broken.before)
         out.lines(failure_text(failure, replay_command))
         out.print()
-    reached = labels_of(declaration.cls) - set(record.missed)
-    show_outcomes(declaration, Counter((call.channel, call.outcome) for call in record.calls), reached)
-    for warning in record.warnings:
-        say(f"warning: {warning}", "yellow")
+    marks = Counter(record.marks) + Counter(f"{ENDED}{call.channel} {call.outcome}" for call in record.calls)
+    show_outcomes(declaration, ChaosCoverage(marks))
     done = f"{counted(len(record.calls), 'message')}, {counted(len(record.faults), 'fault')}, seed {record.seed}"
     say(f"\n{done}; {counted(record.positions, 'state')} of the document checked")
     failed = len(record.violations)

@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from chaos.authored import single_node
+from chaos.authored.coverage import ENDED
 from chaos.authored.loading import NoSuchTest, load_test
 from chaos.authored.report import Failure
 from chaos.plans.faults import ClientRestart
-from chaos.sim.authored import ENDED, plan_of
+from chaos.sim.authored import plan_of
 from chaos.sim.authored_seeds import draw_test, run_seed
 from chaos.sim.run import run
 from chaos.sim.scenario import draw_authored

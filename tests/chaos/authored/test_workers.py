@@ -256,7 +256,7 @@ class OldSeat:
     def __init__(self, outcomes: dict[str, str]) -> None:
         self._outcomes = outcomes
 
-    def asks(self) -> list[OpenAsk]:
+    def asks(self, document: None) -> list[OpenAsk]:
         return [OpenAsk(name, "", b"1", 4_000 if name == "late" else 9_000) for name in (*self._outcomes, "late", "new")]
 
     def send(self, call: Call) -> None:

@@ -74,7 +74,7 @@ def runs(monkeypatch, tmp_path):
     sent = {"actor": 0, "channel": "draw", "parameters": {}, "began_s": 0, "ended_s": 1, "applied": False}
     calls = [LiveCall(outcome=outcome, **sent) for outcome in ("done", "done", "Empty")]
     broken = FailedCheck(check="secret", what="it shows", at_s=1, position="", state=None, before=["ann draws"])
-    record = SimpleNamespace(seed=7, calls=calls, violations=[broken], missed=[], faults=[], positions=3)
+    record = SimpleNamespace(seed=7, calls=calls, violations=[broken], marks={}, faults=[], positions=3)
     runs = SimpleNamespace(own=AsyncMock(return_value=record), staging=AsyncMock(return_value=record))
     monkeypatch.setattr("chaos.live.authored.run.run_live", runs.own)
     monkeypatch.setattr("chaos.live.authored.run.run_there", runs.staging)
