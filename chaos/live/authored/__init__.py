@@ -15,6 +15,7 @@ links.py                  the model of one directed link, given the topology and
 actors.py                 the actors and workers, each with its own client
 web.py                    sends an actor's HTTP requests
 log.py                    replays the document's history and checks every position
+merge.py                  merges the histories of several documents by cause
 leader_tracker.py         tracks the leader of the document's shard
 continuation.py           simulates the rest of a test's duration in memory
 findings.py               the violations found so far
