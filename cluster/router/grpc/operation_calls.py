@@ -18,7 +18,7 @@ from cluster.router.sessions.unary import Attempt, UnaryCalls
 class Responder(ABC):
     """Converts the results of one method's operations to responses.
 
-    inline_bytes_max: the largest reply that `encode` may convert within a turn of the node core.
+    inline_bytes_max: the size up to which `encode` may convert any reply within a turn of the node core.
     """
 
     inline_bytes_max = sys.maxsize
@@ -27,8 +27,12 @@ class Responder(ABC):
     def encode(self, operation: Operation, reply: Reply) -> bytes:
         """Encode the response to a successful operation."""
 
+    def is_slow(self, reply: Reply) -> bool:
+        """Whether a reply above `inline_bytes_max` takes too long for `encode`."""
+        return True
+
     async def encode_large(self, operation: Operation, reply: Reply) -> bytes:
-        """Like `encode`, for a reply above `inline_bytes_max`."""
+        """Like `encode`, for a slow reply."""
         return self.encode(operation, reply)
 
     @abstractmethod
@@ -65,7 +69,7 @@ def _on_first_replies(unary: UnaryCalls, attempts: list[Attempt]) -> None:
     for attempt in attempts:
         responder, call, operation = attempt.context
         reply = attempt.reply
-        if reply.failure is not None or len(reply.payload) > responder.inline_bytes_max:
+        if reply.failure is not None or (len(reply.payload) > responder.inline_bytes_max and responder.is_slow(reply)):
             call.go_on(run_call(unary, responder, call, operation, reply, attempt.began))
             continue
         try:
@@ -87,7 +91,7 @@ async def run_call(
         result = await unary.run(operation, call.remaining_ms, first, began, parent=unary.traceparent_of(call.headers.items()))
         if isinstance(result, Failure):
             responder.reject(call, operation, result)
-        elif len(result.payload) > responder.inline_bytes_max:
+        elif len(result.payload) > responder.inline_bytes_max and responder.is_slow(result):
             call.answer(await responder.encode_large(operation, result))
         else:
             call.answer(responder.encode(operation, result))

@@ -155,3 +155,13 @@ def test_a_feed_tells_a_removed_document_from_a_value_of_another_type():
         ("old", False, False),
     ]
     assert (batch.after, batch.more) == ("t", True)
+
+
+def test_a_row_of_another_type_keeps_its_key():
+    translator = Translator(schema_of(LOCKERS), "lockers")
+    rows = [{"document": "empty", "value": {}}, {"document": "old", "value": 7}]
+    reply = Reply(1, payload=json.dumps({"rows": rows, "next": "", "complete": True}).encode())
+    page = translator.classes["FindNetworkByUseResponse"].FromString(
+        translator.response(translator.api.space_methods["FindNetworkByUse"], reply)
+    )
+    assert [(row.key, row.HasField("value")) for row in page.rows] == [("empty", True), ("old", False)]
