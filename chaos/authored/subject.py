@@ -102,6 +102,11 @@ class Subject(ABC):
         """
         return []
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether all messages and links between the covered documents have arrived."""
+        return True
+
     def target(self, call: Call) -> DocumentId:
         """Return the document to which a call goes."""
         return call.document or self.document
@@ -283,6 +288,10 @@ class _AllDocuments(Subject):
     def lagging(self) -> list[DocumentId]:
         return self._links.behind()
 
+    @property
+    def is_settled(self) -> bool:
+        return not self._senders and not self.lagging()
+
     def _record(self, live: LiveDocument, *, is_new: bool) -> None:
         if not is_new:
             return
@@ -303,7 +312,7 @@ class _AllDocuments(Subject):
 
     def _broken(self) -> Iterator[Violation]:
         yield from self._run(self.declaration.invariants, self._world)
-        if self.declaration.settled and not self._senders and not self.lagging():
+        if self.declaration.settled and self.is_settled:
             yield from self._run(self.declaration.settled, self._world)
 
     def broken_at_end(self, run: Run) -> Iterator[Violation]:

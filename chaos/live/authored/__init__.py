@@ -14,7 +14,8 @@ callers.py                how that proxy finds the node that has dialled a conne
 links.py                  the model of one directed link, given the topology and the faults
 actors.py                 the actors and workers, each with its own client
 web.py                    sends an actor's HTTP requests
-log.py                    replays the document's history and checks every position
+log.py                    replays one document's history
+histories.py              follows all histories and checks every state
 merge.py                  merges the histories of several documents by cause
 leader_tracker.py         tracks the leader of the document's shard
 continuation.py           simulates the rest of a test's duration in memory

@@ -38,10 +38,18 @@ class Arrival(NamedTuple):
 
     sender: DocumentId
     item: ItemId
+    target: DocumentId
 
 
 Cause = Place | Sending | Arrival
 """A reference to a command, by what the command that it caused knows about it."""
+
+
+def document_of(cause: Cause) -> DocumentId:
+    """Return the document in whose history a cause lies."""
+    if isinstance(cause, Place):
+        return cause.document
+    return cause.sender if isinstance(cause, Sending) else cause.target
 
 
 @dataclass(slots=True, eq=False)

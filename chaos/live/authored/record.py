@@ -60,8 +60,8 @@ class FailedCheck(msgspec.Struct, frozen=True, kw_only=True):
     """A check that failed during a live chaos run.
 
     at_s: when the command that failed the check ran, if known.
-    position: the document's position, such as "1.17"; empty for a check of a view.
-    state: the document's state at that position, or the actor's view.
+    position: the document's position, such as "1.17", or "parcels/p1 1.17" in a `World`; empty for a check of a view.
+    state: the document's state at that position, or the actor's view. In a `World`, one line for each recent document.
     before: the commands that preceded the failure, one per line.
     """
 

@@ -36,19 +36,18 @@ FAILED: Final = 400
 
 
 class HttpClient:
-    """An HTTP client for one user's requests to one document.
+    """An HTTP client for one user's requests.
 
     addresses: the gateways, in the order in which they are tried.
     proof: the credentials, as keyword arguments for `connect`.
     """
 
-    def __init__(self, addresses: Sequence[str], proof: Mapping[str, Any], document: DocumentId, patience_s: float) -> None:
+    def __init__(self, addresses: Sequence[str], proof: Mapping[str, Any], patience_s: float) -> None:
         self._addresses = addresses
         self._credentials = Credentials(**proof)
-        self._path = f"/{document.space}/{quote(document.key, safe='')}"
         self._patience_s = patience_s
 
-    async def send(self, call: Call) -> Answer:
+    async def send(self, document: DocumentId, call: Call) -> Answer:
         """Send a request. Raises the document's refusal, another ClusterError, or OutcomeUnknown on timeout."""
         request = request_of(call.request)
         headers = dict(await self._credentials.metadata()) | request.headers | {"idempotency-key": secrets.token_hex()}
@@ -60,7 +59,7 @@ class HttpClient:
             if left_s <= 0:
                 break
             try:
-                answer = await asyncio.to_thread(self._ask, address, request, headers, left_s)
+                answer = await asyncio.to_thread(self._ask, address, document, request, headers, left_s)
             except (OSError, http.client.HTTPException):
                 await asyncio.sleep(AGAIN_S)  # the node is unreachable
                 continue
@@ -72,7 +71,9 @@ class HttpClient:
             await asyncio.sleep(AGAIN_S)
         raise OutcomeUnknown("the request timed out", applied=Applied.UNKNOWN)
 
-    def _ask(self, address: str, request: Request, headers: Mapping[str, str], timeout_s: float) -> Answer:
+    def _ask(
+        self, address: str, document: DocumentId, request: Request, headers: Mapping[str, str], timeout_s: float
+    ) -> Answer:
         """Make one blocking attempt. Runs in a separate thread."""
         connection = http.client.HTTPConnection(address, timeout=timeout_s)
         try:
@@ -83,7 +84,8 @@ class HttpClient:
                 connection.sock = trusted.wrap_socket(connection.sock, server_hostname=name)
                 headers = {**headers, "host": name}
             query = f"?{urlencode(grouped(request.query), doseq=True)}" if request.query else ""
-            connection.request(request.method, f"{self._path}{quote(request.path)}{query}", request.body or None, dict(headers))
+            path = f"/{document.space}/{quote(document.key, safe='')}{quote(request.path)}"
+            connection.request(request.method, f"{path}{query}", request.body or None, dict(headers))
             answer = connection.getresponse()
             kept = {name.lower(): value for name, value in answer.getheaders() if name.lower() in RESPONSE_HEADERS}
             return Answer(answer.status, answer.read(), answer.getheader("content-type", ""), kept)

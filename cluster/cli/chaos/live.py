@@ -72,10 +72,10 @@ def live(
     bandwidth: Bandwidth = None,
     force: Overwrite = False,
 ) -> Exit:
-    """Run a chaos test of your own document against real processes.
+    """Run a chaos test of your own documents against real processes.
 
     The command starts three local nodes and connects the test's users as clients. During the run, nodes are killed and paused,
-    and the network between them is partitioned, delayed or lossy. Afterwards, the document's history is replayed in this
+    and the network between them is partitioned, delayed or lossy. The documents' histories are replayed in this
     process and every state is checked. All processes and data are removed on exit.
 
     With --regions, the nodes are assigned to the regions in turn, and the faults apply on top of those delays.
@@ -94,6 +94,8 @@ def live(
     if schedule is not None and (seconds is not None or write is not None):
         raise WrongUsage("--schedule cannot be combined with --seconds or --write", next_step="omit --seconds and --write")
     context = context or global_target().context
+    if context and declaration.is_world:
+        raise WrongUsage("a test of a World must start its own cluster", next_step="omit --context")
     if context and declaration.later:
         raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
 
@@ -191,19 +193,21 @@ def _run(
 
     Raises CommandFailed and ClusterError.
     """
+    from chaos.authored.progress import ProgressLines
     from chaos.checkers.violation import Violation
     from chaos.live.authored.guard import guarded
-    from chaos.live.authored.run import run_live, run_there
+    from chaos.live.authored.run import ProgressCallbacks, run_live, run_there
     from chaos.live.processes import NotReached
 
     if cluster is None:
         note(f"starting {counted(schedule.nodes, 'node')} ...")
     with progress("seconds", math.ceil(schedule.seconds)) as advance:
+        shows = ProgressCallbacks(advance, ProgressLines(note).of("simulating the rest"))
         try:
             if cluster is not None:
-                return run(run_there(test, declaration, schedule, seed, context, cluster, advance))
+                return run(run_there(test, declaration, schedule, seed, context, cluster, shows))
             with guarded() as folder:
-                return run(run_live(test, declaration, schedule, seed, folder, advance, topology))
+                return run(run_live(test, declaration, schedule, seed, folder, shows, topology))
         except NotReached as error:
             raise CommandFailed(f"the cluster did not recover: {error}", reason="NOT_RECOVERED") from None
         except Violation as broken:
@@ -212,16 +216,20 @@ def _run(
 
 def _show(record: LiveRecord, declaration: Declaration, replay_command: str) -> None:
     from chaos.authored.coverage import ENDED, ChaosCoverage
-    from chaos.authored.report import Failure, failure_text, state_line
+    from chaos.authored.report import NEXT_STATE, Failure, failure_text, state_line
 
     for broken in record.violations:
-        state = state_line(broken.position, broken.state) if broken.state is not None else ""
+        state = ""
+        if broken.state is not None:
+            state = NEXT_STATE.join(broken.state) if declaration.is_world else state_line(broken.position, broken.state)
         failure = Failure(record.seed or 0, broken.check, broken.what, state, broken.before)
         out.lines(failure_text(failure, replay_command))
         out.print()
     marks = Counter(record.marks) + Counter(f"{ENDED}{call.channel} {call.outcome}" for call in record.calls)
     show_outcomes(declaration, ChaosCoverage(marks))
+    for warning in record.warnings:
+        say(f"warning: {warning}", "yellow")
     done = f"{counted(len(record.calls), 'message')}, {counted(len(record.faults), 'fault')}, seed {record.seed}"
-    say(f"\n{done}; {counted(record.positions, 'state')} of the document checked")
+    say(f"\n{done}; {counted(record.positions, 'state')} of the {'world' if declaration.is_world else 'document'} checked")
     failed = len(record.violations)
     say(f"{counted(failed, 'check')} failed" if failed else "all checks passed", "red" if failed else "green")

@@ -68,7 +68,7 @@ class Execution:
             return
         sent, target = self._flying.pop(0)
         sender, position = sent.place
-        arrival = Arrival(sender, (position.epoch, position.index, 0))
+        arrival = Arrival(sender, (position.epoch, position.index, 0), target)
         if target not in self._last:
             self._run(target, Sending(sender, target), sent)
         if self._source.random() < 0.2:
@@ -125,7 +125,7 @@ def at(document: DocumentId, index: int) -> Place:
 
 
 def test_a_rejection_follows_its_delivery_if_the_target_logged_one() -> None:
-    arrival = Arrival(A, (1, 1, 0))
+    arrival = Arrival(A, (1, 1, 0), B)
     commands = [Command(at(B, 1), 50, aliases=[arrival]), Command(at(A, 1), 1, cause=arrival, is_certain=False)]
     merge = Merge()
     for command in commands:

@@ -24,6 +24,7 @@ from cluster.errors import InvalidRequest
 from cluster.tools.local.connections import access_to_local
 from tests.chaos.authored.guide_code import printed
 from tests.chaos.live.authored.lobby import Lobby
+from tests.chaos.live.authored.shoppers import Vouchers
 from tests.cli.terminal import called, environment, moot, until
 from tests.examples.players import Guests
 from tests.seeds import sample
@@ -69,6 +70,17 @@ async def test_no_http_request_is_lost_with_the_store_of_a_node(tmp_path: Path) 
     (wiped,) = fault.nodes
     log = next((tmp_path / "cluster").glob(f"node-{wiped[1:]}/node.log")).read_text()
     assert log.count("serves on") == 2
+
+
+@pytest.mark.extended
+async def test_a_world_follows_recreated_documents_and_those_that_messages_create(tmp_path: Path) -> None:
+    schedule = Schedule(seconds=6, faults=[PlannedFault(at_s=3, for_s=0.5, kill="leader")])
+    record = await run_live("shoppers.py", read_declaration(Vouchers), schedule, 1, tmp_path / "cluster")
+    assert record.violations == []
+    assert sum(call.channel == "vouchers.redeem" and call.applied for call in record.calls) > 2, "a voucher was recreated"
+    assert record.marks["logged receipts.note"]
+    assert record.marks["checked each_payment_has_a_receipt"]
+    assert record.marks["checked each_voucher_paid_once"]
 
 
 async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp_path: Path) -> None:
