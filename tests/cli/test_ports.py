@@ -41,8 +41,8 @@ def test_a_machine_without_a_temporary_folder_has_the_preferred_ports(monkeypatc
 def test_the_ports_of_routers_follow_those_of_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.tools.local.ports.is_free", lambda *_: True)
     local = LocalCluster.create(tmp_path / "cluster", 3, near=7400)
-    local.scale_routers(2, 7400)
+    local.scale_routers(2)
     assert [router.client_port for router in local.routers] == [7430, 7440]
     local.forget(local.nodes[-1])
-    local.scale_routers(3, 7400)
+    local.scale_routers(3)
     assert local.routers[2].client_port != 7440, "a stopped router keeps its ports"

@@ -1,4 +1,4 @@
-"""A fault-injecting network for a live run: a proxy that listens on the ports that the nodes advertise to each other.
+"""A fault-injecting network for live runs and `moot up`: a proxy on the ports that the nodes advertise to each other.
 
     n1  --->  advertised ports of n2 (this proxy)  --->  ports on which n2 listens
 
@@ -16,7 +16,7 @@ import asyncio
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 from chaos.live.authored.callers import find_caller
 from chaos.live.authored.relay import Relay, Route
@@ -30,43 +30,41 @@ OPENING_BYTES_MAX: Final = 4096
 """The most bytes that travel with the last packet of a connection's handshake."""
 
 
+class Ports(NamedTuple):
+    """The ports for the traffic between nodes."""
+
+    peer: int
+    gossip: int
+
+
 @dataclass(slots=True)
 class _NodeListeners:
     """The listeners of the fault-injecting proxy on one node's advertised ports.
 
+    own: the ports on which the node itself listens.
     `servers` and `datagrams` are unset while the node is down.
     """
 
-    node: LocalNode
-    peer_port: int
-    gossip_port: int
+    name: str
+    advertised: Ports
+    own: Ports
     servers: list[asyncio.Server] = field(default_factory=list)
     datagrams: asyncio.DatagramTransport | None = None
 
 
-class Network(Relay):
-    """A fault-injecting proxy for all traffic between the nodes of a local cluster.
+class Proxy(Relay):
+    """A fault-injecting proxy for the traffic between those servers of a local cluster that are attached to it.
 
-    Create it before the nodes start, because it changes their configuration. Use it with `async with`.
+    Use it with `async with`.
     """
 
     def __init__(self, local: LocalCluster, source: Random, topology: Topology | None = None) -> None:
         super().__init__(topology)
         self._local = local
         self._source = source
-        ports = choose_ports(len(local.nodes), 2, kept=[port for node in local.nodes for port, _ in node.ports])
-        self._gates = {
-            node.node_id: _NodeListeners(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)
-        }
-        initial_nodes = tuple(
-            InitialNode(NodeId(name), HOST, gate.node.client_port, gate.peer_port, gate.gossip_port)
-            for name, gate in self._gates.items()
-        )
-        for gate in self._gates.values():
-            ours = {"advertise_peer_port": gate.peer_port, "advertise_gossip_port": gate.gossip_port}
-            local.configure(gate.node, initial_nodes=initial_nodes, **ours)
+        self._gates: dict[str, _NodeListeners] = {}
 
-    async def __aenter__(self) -> Network:
+    async def __aenter__(self) -> Self:
         for name in self._gates:
             await self.open(name)
         return self
@@ -76,25 +74,22 @@ class Network(Relay):
             await self.close(name)
         await super().__aexit__(*error)
 
-    async def admit(self, server: LocalNode) -> list[str]:
-        """Proxy the traffic of a router or an added node too. Returns the flags that it needs at every start."""
-        ((peer, gossip),) = choose_ports(1, 2, kept=self._ports())
-        self._gates[server.node_id] = _NodeListeners(server, peer, gossip)
-        await self.open(server.node_id)
-        return ["--advertise-peer-port", str(peer), "--advertise-gossip-port", str(gossip)]
+    def attach(self, name: str, advertised: Ports, own: Ports) -> None:
+        """Set the ports of a server that is new or closed."""
+        self._gates[name] = _NodeListeners(name, advertised, own)
 
-    def _ports(self) -> list[int]:
-        """Return the real and advertised ports of all servers, including stopped ones."""
-        advertised = [port for gate in self._gates.values() for port in (gate.peer_port, gate.gossip_port)]
-        return [*advertised, *(port for server in self._local.servers for port, _ in server.ports)]
+    async def detach(self, name: str) -> None:
+        """Close a server's ports and forget them, so that another server may reuse them."""
+        await self.close(name)
+        del self._gates[name]
 
     async def open(self, name: str) -> None:
         """Start listening on a node's advertised ports. Idempotent."""
         gate = self._gates[name]
         if gate.datagrams is None:
-            gate.servers.append(await self.listen(gate.peer_port, gate.node.peer_port, partial(self._route_peer, gate)))
-            gate.servers.append(await self.listen(gate.gossip_port, gate.node.gossip_port, partial(self._route_gossip, gate)))
-            loop, address = asyncio.get_running_loop(), (HOST, gate.gossip_port)
+            gate.servers.append(await self.listen(gate.advertised.peer, gate.own.peer, partial(self._route_peer, gate)))
+            gate.servers.append(await self.listen(gate.advertised.gossip, gate.own.gossip, partial(self._route_gossip, gate)))
+            loop, address = asyncio.get_running_loop(), (HOST, gate.advertised.gossip)
             gate.datagrams, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self, name), local_addr=address)
 
     async def close(self, name: str) -> None:
@@ -111,11 +106,11 @@ class Network(Relay):
             gate.datagrams = None
 
     async def _route_peer(self, gate: _NodeListeners, reader: asyncio.StreamReader, source_port: int) -> Route:
-        way = self._identify(source_port, gate.peer_port), gate.node.node_id
+        way = self._identify(source_port, gate.advertised.peer), gate.name
         return Route(way, way, await reader.read(OPENING_BYTES_MAX))
 
     async def _route_gossip(self, gate: _NodeListeners, reader: asyncio.StreamReader, source_port: int) -> Route:
-        way = self._identify(source_port, gate.gossip_port), gate.node.node_id
+        way = self._identify(source_port, gate.advertised.gossip), gate.name
         return Route(way, way[::-1], await reader.read(OPENING_BYTES_MAX))
 
     def _identify(self, source_port: int, port: int) -> str:
@@ -128,7 +123,7 @@ class Network(Relay):
 
     def take(self, receiver: str, data: bytes, source_port: int) -> None:
         """Handle a datagram that arrived at a node's advertised port."""
-        sender = next((name for name, gate in self._gates.items() if gate.node.gossip_port == source_port), None)
+        sender = next((name for name, gate in self._gates.items() if gate.own.gossip == source_port), None)
         if sender is None:
             return
         link = self.link((sender, receiver))
@@ -137,15 +132,44 @@ class Network(Relay):
                 asyncio.get_running_loop().call_later(link.delay_s, self._send, sender, receiver, data)
 
     def _send(self, sender: str, receiver: str, data: bytes) -> None:
+        if sender not in self._gates or receiver not in self._gates:
+            return  # it was detached during the delay
         leaves = self._gates[sender].datagrams
         if leaves is not None:
-            leaves.sendto(data, (HOST, self._gates[receiver].node.gossip_port))
+            leaves.sendto(data, (HOST, self._gates[receiver].own.gossip))
+
+
+class Network(Proxy):
+    """A proxy for all nodes of a new cluster. Create it before the nodes start, because it changes their configuration."""
+
+    def __init__(self, local: LocalCluster, source: Random, topology: Topology | None = None) -> None:
+        super().__init__(local, source, topology)
+        advertised = [self._attach_anew(node) for node in local.nodes]
+        initial_nodes = tuple(
+            InitialNode(NodeId(node.node_id), HOST, node.client_port, *ports)
+            for node, ports in zip(local.nodes, advertised, strict=True)
+        )
+        for node, (peer, gossip) in zip(local.nodes, advertised, strict=True):
+            local.configure(node, initial_nodes=initial_nodes, advertise_peer_port=peer, advertise_gossip_port=gossip)
+
+    async def admit(self, server: LocalNode) -> list[str]:
+        """Proxy the traffic of a router or an added node too. Returns the flags that it needs at every start."""
+        peer, gossip = self._attach_anew(server)
+        await self.open(server.node_id)
+        return ["--advertise-peer-port", str(peer), "--advertise-gossip-port", str(gossip)]
+
+    def _attach_anew(self, server: LocalNode) -> Ports:
+        """Attach a server, and return the free ports that it must advertise."""
+        kept = [port for gate in self._gates.values() for port in gate.advertised]
+        advertised = Ports(*choose_ports(1, 2, kept=[*kept, *self._local.ports])[0])
+        self.attach(server.node_id, advertised, Ports(server.peer_port, server.gossip_port))
+        return advertised
 
 
 class _Datagrams(asyncio.DatagramProtocol):
     """A UDP listener on one node's advertised gossip port, which passes each datagram to the fault-injecting proxy."""
 
-    def __init__(self, network: Network, receiver: str) -> None:
+    def __init__(self, network: Proxy, receiver: str) -> None:
         self._network = network
         self._receiver = receiver
 

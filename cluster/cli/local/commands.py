@@ -115,7 +115,7 @@ def up(
         if webhook_secrets is not None:
             local.use_webhook_secrets(webhook_secrets)
         if routers is not None:
-            local.scale_routers(routers, near)
+            local.scale_routers(routers)
         local.check_ports(*local.servers)
         flags = ("--traces", traces, "--traces-permille", "1000") if traces else ()
         started = [node.node_id for node in local.servers if local.start(node, flags)]

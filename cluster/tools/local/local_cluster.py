@@ -1,9 +1,11 @@
 """The processes and files of a local cluster, used by `moot up`, the demo, benchmarks and tests.
 
     FOLDER/cluster.json       nodes, ports and process IDs
+    FOLDER/network.json       regions and cuts, if there are any, see `cluster.tools.local.network`
     FOLDER/moot.secrets       the shared secrets of a secure cluster
     FOLDER/context.toml       the context file for applications, see `cluster.client.context_file`
     FOLDER/supervisor         exists while stuck nodes are restarted automatically, see `cluster.cli.local.supervisor`
+    FOLDER/relay, relay.log   the lock and the log of the relay between the nodes, see `cluster.cli.local.relay`
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
@@ -20,6 +22,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import itertools
 import json
 import os
 import re
@@ -31,6 +34,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import psutil
 
 from cluster.errors import ConfigurationInvalid, InvalidRequest, OperatorError, Unavailable
@@ -41,7 +45,8 @@ from cluster.foundation.suggestions import moot
 from cluster.ids import NodeId
 from cluster.shard.map.map import BOOTSTRAP_NODES_MAX
 from cluster.tools.local.launcher import LAUNCHER, PROGRAMS, Child
-from cluster.tools.local.ports import HOST, PORT_STEP, choose_ports, holder_of, is_free, is_lost
+from cluster.tools.local.network import NETWORK_FILE, LocalNetwork
+from cluster.tools.local.ports import HOST, PORT_STEP, choose_ports, holder_of, is_free, is_lost, ports_from
 
 NODES_MAX: Final = 15
 DISK_FREE_BYTES_MIN: Final = 64 << 20
@@ -52,7 +57,11 @@ SECRETS_FILE: Final = "../moot.secrets"
 """Relative to the node's working directory, so that the cluster's directory can be renamed, moved or copied."""
 ROUTER_CREDENTIAL: Final = "router.credential"
 SUPERVISOR_FILE: Final = "supervisor"
-NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "router-*", "lock", SUPERVISOR_FILE, "*.draft")
+RELAY_FILE: Final = "relay"
+NAMES: Final = (
+    *("cluster.json", NETWORK_FILE, "moot.secrets", "context.toml", "node-*", "router-*", "*.draft"),
+    *("lock", SUPERVISOR_FILE, RELAY_FILE, f"{RELAY_FILE}.log"),
+)
 """The names of all entries in the cluster's directory."""
 PORTS_PER_NODE: Final = 3
 PORT_BASE: Final = 7400
@@ -150,8 +159,9 @@ class LocalCluster:
     Obtain one with `create` or `open`. Neither starts a process.
     """
 
-    def __init__(self, folder: Path, registry: _Registry, *, tied: bool = False) -> None:
+    def __init__(self, folder: Path, registry: _Registry, network: LocalNetwork, *, tied: bool = False) -> None:
         self.folder = folder
+        self.network = network
         self.launcher = LAUNCHER
         self._tied = tied
         self._registry = registry
@@ -169,6 +179,8 @@ class LocalCluster:
         shards: int = SHARDS_DEFAULT,
         settings: Mapping[str, str | int] | None = None,
         near: int = 0,
+        port: int = 0,
+        regions: str = "",
         nodes_max: int = NODES_MAX,
         tied: bool = False,
         http: bool = False,
@@ -178,27 +190,30 @@ class LocalCluster:
 
         settings: additional moot.toml settings for all nodes.
         near: the first of the preferred ports; 0 for any ports.
+        port: the first of the required ports, in place of `near`.
+        regions: see `LocalNetwork`.
         nodes_max: the limit on `nodes`, which protects the machine from a typing error.
         tied: whether the nodes stop when this process exits for any reason.
         http: whether the nodes serve HTTP.
         secure: whether nodes and users must authenticate.
 
-        Raises ClusterExists if the directory has a cluster, InvalidRequest if a number is out of range, and
-        ConfigurationInvalid for invalid settings.
+        Raises ClusterExists if the directory has a cluster, InvalidRequest if a number is out of range, AddressTaken if a
+        required port is in use, and ConfigurationInvalid for invalid settings.
         """
         if not 1 <= nodes <= nodes_max:
             raise InvalidRequest(f"the number of nodes in a local cluster must be 1 to {nodes_max}, not {nodes}")
         if (folder / "cluster.json").exists():
             raise ClusterExists(f"{folder} already holds a cluster")
 
-        ports = choose_ports(nodes, PORTS_PER_NODE + http, near)
+        each = PORTS_PER_NODE + http
+        ports = _required_ports(port, nodes, each) if port else choose_ports(nodes, each, near)
         registry = _Registry(REGISTRY_FORMAT, shards, dict(settings or {}))
         for number, (client, peer, gossip, *more) in enumerate(ports, 1):
             node = LocalNode(number, f"n{number}", client, peer, gossip, http_port=more[0] if http else 0)
             node.joined = number > BOOTSTRAP_NODES_MAX
             registry.nodes.append(node)
 
-        created = cls(folder, registry, tied=tied)
+        created = cls(folder, registry, LocalNetwork(regions), tied=tied)
         created.keep_private()
         with created._alone():
             if (folder / "cluster.json").exists():
@@ -207,6 +222,7 @@ class LocalCluster:
                 created._make_secrets()
             for node in registry.nodes:
                 created.configure(node)
+            created.network.save(folder)
             created._save()
         return created
 
@@ -228,7 +244,10 @@ class LocalCluster:
 
         if registry.format != REGISTRY_FORMAT:
             raise NoCluster(f"{folder / 'cluster.json'} has format {registry.format}, this release reads {REGISTRY_FORMAT}")
-        return cls(folder, registry)
+        try:
+            return cls(folder, registry, LocalNetwork.load(folder))
+        except msgspec.DecodeError as error:
+            raise NoCluster(f"{folder / NETWORK_FILE} cannot be read: {error}") from None
 
     def keep_private(self) -> None:
         """Create the directory with owner-only permissions, or tighten those that an earlier release set."""
@@ -290,9 +309,27 @@ class LocalCluster:
 
     @property
     def addresses(self) -> list[str]:
-        """The gateway addresses of all nodes, running nodes first."""
+        """The gateway addresses of all nodes. Running nodes come first, and among them those that are not cut off."""
         order = {"running": 0, "starting": 0, "paused": 1, "stopped": 2}
-        return [node.address for node in sorted(self.nodes, key=lambda node: order[self.state(node)])]
+        nodes = sorted(self.nodes, key=lambda node: (order[self.state(node)], len(self.network.cuts_of(node.node_id))))
+        return [node.address for node in nodes]
+
+    @property
+    def running(self) -> list[LocalNode]:
+        """The servers that have a process, even a paused one."""
+        return [server for server in self.servers if self.process(server) is not None]
+
+    @property
+    def next_number(self) -> int:
+        """The lowest number that a new node may have."""
+        return max(self._registry.highest, *[node.number for node in self.nodes]) + 1
+
+    @property
+    def first_port(self) -> int:
+        """The port from which the servers' ports follow in steps, or 0 if they were chosen at random."""
+        node = self.nodes[0]
+        is_in_steps = (node.peer_port, node.gossip_port) == (node.client_port + 1, node.client_port + 2)
+        return node.client_port - PORT_STEP * (node.number - 1) if is_in_steps else 0
 
     def find(self, name: str) -> LocalNode:
         """Look up a node by number or ID, or a router by ID. Raises InvalidRequest."""
@@ -319,7 +356,7 @@ class LocalCluster:
         first = [each for each in self.nodes if not each.joined]
         values: dict[str, object] = {
             "shard_count": self._registry.shards,
-            "replication_factor": min(3, len(first) - (len(first) + 1) % 2),
+            "replication_factor": replication_factor_of(len(first)),
             "disk_free_bytes_min": DISK_FREE_BYTES_MIN,
             **self._registry.settings,
             **settings,
@@ -374,20 +411,31 @@ class LocalCluster:
             self._registry.settings["webhook_secrets"] = str(file.absolute())
             self._save()
 
-    def scale_routers(self, count: int, near: int = 0) -> None:
-        """Set the number of routers. Surplus ones are stopped, and new ones are not started.
-
-        near: the first of the preferred ports. If the nodes' ports start there, those of new routers follow them.
-        """
+    def scale_routers(self, count: int) -> None:
+        """Set the number of routers. Surplus ones are stopped, and new ones are not started."""
         with self._lock_and_refresh():
             self._stop(self.routers[count:])
             del self.routers[count:]
-            has_http = any(node.http_port for node in self.nodes)
             for number in range(len(self.routers) + 1, count + 1):
-                first = near + PORT_STEP * len(self.servers) if near in self._ports else 0
-                client, peer, gossip, http = choose_ports(1, PORTS_PER_NODE + 1, first, kept=self._ports)[0]
-                self.routers.append(LocalNode(number, f"r{number}", client, peer, gossip, http_port=http if has_http else 0))
+                self.routers.append(self._new_server(number, f"r{number}"))
             self._save()
+
+    def _new_server(self, number: int, name: str) -> LocalNode:
+        """Return a server whose ports follow those of the others if they are free."""
+        kept = self.ports
+        near = self.first_port and self.first_port + PORT_STEP * (self.next_number - 1)
+        while near in kept:
+            near += PORT_STEP
+        client, peer, gossip, http = choose_ports(1, PORTS_PER_NODE + 1, near, kept=kept)[0]
+        has_http = any(node.http_port for node in self.nodes)
+        return LocalNode(number, name, client, peer, gossip, http_port=http if has_http else 0)
+
+    @contextlib.contextmanager
+    def changing_network(self) -> Iterator[LocalNetwork]:
+        """Yield the current network, and save it afterwards. No server starts in the meantime."""
+        with self._lock_and_refresh():
+            yield self.network
+            self.network.save(self.folder)
 
     def _config_path(self, node: LocalNode) -> Path:
         return self.directory(node) / "moot.toml"
@@ -401,28 +449,40 @@ class LocalCluster:
             replace_file(self._config_path(node), text.encode())
 
     @property
-    def _ports(self) -> list[int]:
-        """The ports of all nodes, including stopped ones."""
-        return [port for node in self.servers for port, _ in node.ports]
+    def ports(self) -> list[int]:
+        """The ports of all servers, including stopped ones."""
+        return [port for server in self.servers for port, _ in self._ports_of(server)]
 
-    def add(self) -> LocalNode:
-        """Add a node. It joins the cluster when it is started. Raises InvalidRequest if there are too many."""
-        number = max(self._registry.highest, *[node.number for node in self.nodes]) + 1
-        if len(self.nodes) >= NODES_MAX:
-            raise InvalidRequest(f"a local cluster must have 1 to {NODES_MAX} nodes, not {len(self.nodes) + 1}")
-        client, peer, gossip = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
-        node = LocalNode(number, f"n{number}", client, peer, gossip, joined=True)
-        if self.secure and self.secrets_path != self._first_secrets:
-            replace_file(self._first_secrets, self.secrets_path.read_bytes())
-        self._registry.highest = number
-        self.nodes.append(node)
-        self.configure(node)
-        self._save()
+    def _ports_of(self, server: LocalNode) -> list[tuple[int, socket.SocketKind]]:
+        """Return a server's ports, including those behind the relay."""
+        relayed = self.network.relayed.get(server.node_id)
+        if relayed is None:
+            return server.ports
+        streams = [(port, socket.SOCK_STREAM) for port in (relayed.peer_port, relayed.gossip_port)]
+        return [*server.ports, *streams, (relayed.gossip_port, socket.SOCK_DGRAM)]
+
+    def add(self, number: int = 0) -> LocalNode:
+        """Add a node. It joins the cluster when it is started. Raises InvalidRequest if there are too many.
+
+        number: its number, which is raised to `next_number` if necessary.
+        """
+        with self._lock_and_refresh():
+            if len(self.nodes) >= NODES_MAX:
+                raise InvalidRequest(f"a local cluster must have 1 to {NODES_MAX} nodes, not {len(self.nodes) + 1}")
+            number = max(number, self.next_number)
+            node = self._new_server(number, f"n{number}")
+            node.joined = True
+            if self.secure and self.secrets_path != self._first_secrets:
+                replace_file(self._first_secrets, self.secrets_path.read_bytes())
+            self._registry.highest = number
+            self.nodes.append(node)
+            self.configure(node)
+            self._save()
         return node
 
     def readdress(self, node: LocalNode) -> None:
         """Assign new ports to a stopped node. The cluster learns them when the node starts."""
-        node.client_port, node.peer_port, node.gossip_port = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
+        node.client_port, node.peer_port, node.gossip_port = choose_ports(1, PORTS_PER_NODE, kept=self.ports)[0]
         self.configure(node)
         self._save()
 
@@ -479,7 +539,7 @@ class LocalCluster:
         """Raise AddressTaken if another program uses a port of one of these nodes. Running nodes are skipped."""
         for node in nodes:
             if self.process(node) is None:
-                for port, kind in node.ports:
+                for port, kind in self._ports_of(node):
                     self._check_port(node, port, kind)
 
     def check_listeners(self, *nodes: LocalNode) -> None:
@@ -502,18 +562,12 @@ class LocalCluster:
         if is_free(port, kind):
             return
 
-        who = "a program of another user"
-        next_step = "stop it"
+        holder = holder_of(port, kind)
         with contextlib.suppress(psutil.Error, OSError):
-            if (process := holder_of(port, kind)) is not None:
-                who = f"{process.name()} (process {process.pid})"
-                directory = Path(process.cwd())
-                if self.directory(node).exists() and directory.samefile(self.directory(node)):
-                    return  # the node itself, under a process ID that the registry does not have
-                if (directory.parent / "cluster.json").exists():
-                    who = f"a node of another cluster, {directory.parent} (process {process.pid})"
-                    next_step = f"stop that cluster: {moot('down', data=directory.parent)}"
+            if holder is not None and self.directory(node).samefile(holder.cwd()):
+                return  # the node itself, under a process ID that the registry does not have
 
+        who, next_step = _describe_holder(holder)
         raise AddressTaken(
             f"port {port} belongs to {node.node_id} of {self.folder}, but is in use by {who}",
             next_step=f"{next_step}; or start a new cluster, on other ports: moot up --data DIR",
@@ -523,8 +577,12 @@ class LocalCluster:
         """Describe a node's process for `moot status --json`, as `cluster.tools.status.status.Processes` requires."""
         node = next((each for each in self.nodes if each.node_id == node_id), None)
         if node is None:
-            return {"process": None, "pid": None}
-        return {"process": self.state(node), "pid": node.pid if self.process(node) is not None else None}
+            return {"process": None, "pid": None, "cut": None}
+        return {
+            "process": self.state(node),
+            "pid": node.pid if self.process(node) is not None else None,
+            "cut": next(iter(self.network.cuts_of(node_id)), None),
+        }
 
     def exit_code(self, node: LocalNode) -> int | None:
         """Return the exit code of the node's last process, if this object started it and it has exited."""
@@ -563,6 +621,8 @@ class LocalCluster:
             else:
                 self._mend_paths(node)
             arguments = ["node", "start", "--config", str(self._config_path(node)), *flags]
+            if relayed := self.network.relayed.get(node.node_id):
+                arguments += relayed.flags(node.peer_port, node.gossip_port)
             if self._tied:
                 arguments.append("--until-stdin-closes")
                 stdin, tie = os.pipe()
@@ -677,11 +737,14 @@ class LocalCluster:
             yield
 
     def refresh(self) -> None:
-        """Reload the processes that other commands have started and the nodes that they have removed."""
-        written = LocalCluster.open(self.folder)._registry
+        """Reload what other commands have changed: the processes, the servers and the network."""
+        opened = LocalCluster.open(self.folder)
+        self.network = opened.network
+        written = opened._registry
         newest = {node.number: node for node in written.nodes}
         self._registry.highest = max(self._registry.highest, written.highest)
-        self.nodes[:] = [node for node in self.nodes if node.number in newest]
+        known = {node.number: node for node in self.nodes}
+        self.nodes[:] = [known.get(node.number, node) for node in written.nodes]
         for node in self.nodes:
             node.pid = newest[node.number].pid
             node.created_s = newest[node.number].created_s
@@ -690,6 +753,38 @@ class LocalCluster:
             for name, value in asdict(current).items():  # another command may have recreated it with other ports
                 setattr(router, name, value)
         self.routers.extend(written.routers[len(self.routers) :])
+
+
+def replication_factor_of(nodes: int) -> int:
+    """Return the replication factor of a local cluster of this size."""
+    return 3 if nodes >= 3 else 1
+
+
+def _required_ports(first: int, nodes: int, each: int) -> list[tuple[int, ...]]:
+    """Return the ports of a new cluster in steps from `first`. Raises AddressTaken."""
+    wanted = ports_from(first, nodes, each)
+    for port in itertools.chain(*wanted):
+        for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+            if not is_free(port, kind):
+                who, next_step = _describe_holder(holder_of(port, kind))
+                raise AddressTaken(
+                    f"the cluster needs ports from {first} to {wanted[-1][-1]}, but {port} is in use by {who}",
+                    next_step=f"{next_step}; or choose another --port",
+                )
+    return wanted
+
+
+def _describe_holder(process: psutil.Process | None) -> tuple[str, str]:
+    """Describe the process that holds a port, and how to stop it."""
+    who = "a program of another user"
+    if process is not None:
+        with contextlib.suppress(psutil.Error, OSError):
+            who = f"{process.name()} (process {process.pid})"
+            folder = Path(process.cwd()).parent
+            if (folder / "cluster.json").exists():
+                who = f"a node of another cluster, {folder} (process {process.pid})"
+                return who, f"stop that cluster: {moot('down', data=folder)}"
+    return who, "stop it"
 
 
 def _created_s(process: psutil.Process) -> float:

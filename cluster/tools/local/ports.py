@@ -35,7 +35,7 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
     """
     kept = frozenset(kept)
     if near:
-        wanted = [tuple(range(near + PORT_STEP * owner, near + PORT_STEP * owner + each)) for owner in range(owners)]
+        wanted = ports_from(near, owners, each)
         if all(port not in kept and _is_free_for_all(port) for ports in wanted for port in ports):
             return wanted
 
@@ -50,6 +50,11 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
             _found_lately.extend(chosen)
             return [tuple(chosen[at : at + each]) for at in range(0, len(chosen), each)]
     raise InvalidRequest(f"fewer than {owners * each} free ports were found in {SEARCH_PORTS.start}..{SEARCH_PORTS.stop}")
+
+
+def ports_from(first: int, owners: int, each: int) -> list[tuple[int, ...]]:
+    """Return `each` consecutive ports for each of `owners` nodes, in steps from `first`."""
+    return [tuple(range(first + PORT_STEP * owner, first + PORT_STEP * owner + each)) for owner in range(owners)]
 
 
 @contextlib.contextmanager
@@ -87,7 +92,7 @@ def is_free(port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> bool:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((HOST, port))
-        except OSError:
+        except (OSError, OverflowError):
             return False
     return True
 
