@@ -40,6 +40,8 @@ from cluster.ids import DocumentId, Position
 from cluster.replay.verify import instance_in
 from cluster.shard.model.document import LiveDocument
 
+SETTLING: Final = "settling"
+"""The name of the built-in check that all messages and links arrive in the end."""
 STATES_SHOWN: Final = 8
 NOWHERE: Final = Position(0, 0)
 
@@ -317,9 +319,9 @@ class _AllDocuments(Subject):
 
     def broken_at_end(self, run: Run) -> Iterator[Violation]:
         if self._senders:
-            yield Violation("settling", f"messages from {_listed(self._senders)} are still in flight")
+            yield Violation(SETTLING, f"messages from {_listed(self._senders)} are still in flight")
         elif lagging := self.lagging():
-            yield Violation("settling", f"the links of {_listed(lagging)} still differ from their sources")
+            yield Violation(SETTLING, f"the links of {_listed(lagging)} still differ from their sources")
         else:
             yield from self._run(self.declaration.eventually, self._world, run)
 

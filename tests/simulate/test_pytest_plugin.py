@@ -339,3 +339,33 @@ def test_adders(chaos):
     assert code == 0, told
     assert "Adders: messages that never took effect: draw, fail" in told
     assert "Adders: never reached: less than nothing" in told
+
+
+def test_a_chaos_test_of_a_second_class_sees_the_imported_enums_and_reports_its_shortest_run(project: Path) -> None:
+    (project / "pyproject.toml").write_text(PROJECT.replace("duel.py", "relays.py:Mirror"))
+    (project / "relays.py").write_text((Path(__file__).parents[1] / "chaos/authored/relays.py").read_text())
+    source = """
+from relays import Color, Lamp
+from chaos.authored import progress
+from moot.chaos import Chaos, invariant, rule
+
+progress.SILENT_S = 0
+
+class Red(Chaos[Lamp]):
+    @rule
+    async def switch(self, me):
+        await me.switch()
+
+    @invariant
+    def is_never_green(self, lamp):
+        assert lamp.color != Color.GREEN
+
+def test_red(chaos):
+    chaos(Red)
+"""
+    code, told = run_pytest(project, source)
+    assert code == 1, told
+    assert "Red on one node: seed 1 of 5, step 1 of 120" in told
+    assert "seed 0 FAILED  is_never_green" in told
+    assert "and 120 steps to 0 and 1, in " in told
+    assert "::test_red' --moot-seed 0 --chaos-seeds 1" in told
