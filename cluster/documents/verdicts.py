@@ -31,6 +31,9 @@ _ABSTAINED_SOURCE: Final = "abstained "
 class NoVerdict(LookupError):
     """Ends code that reads a missing verdict, even if the code catches it."""
 
+    who: Principal | None = None
+    """The principal whose verdict is missing."""
+
 
 class Abstention(NoVerdict):
     """Ends a handler or view that reads the verdict of a source that abstains."""

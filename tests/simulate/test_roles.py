@@ -109,6 +109,20 @@ def test_a_partition_withdraws_a_verdict_that_another_ticket_requested():
     assert screen.view == {"org": "acme", "notes": ""}
 
 
+def test_a_verdict_that_a_partition_withholds_is_no_failure_of_the_gate(define):
+    module = define(ASKING)
+    ticket = module.Ticket.simulate()
+    org = ticket.beside(module.Organization, key="acme")
+    org.visitor(AGENT).employ(agents=[AGENT])
+    ticket.visitor(AGENT).view()
+    ticket.part(org)
+    ticket.advance(timedelta(seconds=20))
+    with pytest.raises(Unavailable):
+        ticket.visitor(AGENT).view()
+    ticket.visitor(CUSTOMER).view()
+    assert ticket.errors == []
+
+
 def test_the_asks_of_a_principal_whom_another_document_admits_are_listed(define):
     module = define(ASKING)
     ticket = module.Ticket.simulate()

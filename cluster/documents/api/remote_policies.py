@@ -76,7 +76,9 @@ class RemotePolicy:
         why = f"{self.policy.__name__} is another document's policy, and its result for {who} is not known here"
         if has_old_rules:
             raise LookupError(why)
-        _end_run(NoVerdict(why))
+        missing = NoVerdict(why)
+        missing.who = who
+        _end_run(missing)
 
 
 def _end_run(error: NoVerdict) -> NoReturn:
