@@ -19,6 +19,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -55,6 +56,7 @@ class Subject(ABC):
     document: the document under test or, in a `World`, any address in the first space.
     watched: the document that each actor watches, or None in a `World`.
     positions: the newest observed position of each document, with the document that changed last at the end.
+    examined: in a `World`, the key of the document that the latest check read last in each space.
     """
 
     watched: DocumentId | None = None
@@ -64,6 +66,7 @@ class Subject(ABC):
         self.declaration = declaration
         self.document = document
         self.positions: dict[DocumentId, Position] = {}
+        self.examined: dict[str, str] = {}
         self._coverage = coverage
         self._announced: dict[DocumentId, Position] = {}
         self._is_checked = False
@@ -174,6 +177,7 @@ class Subject(ABC):
 
     def _run(self, checks: Sequence[Callable[..., None]], *given: Any) -> Iterator[Violation]:
         for each in checks:
+            self.examined.clear()
             try:
                 check(self.test, (each,), *given)
             except Violation as broken:
@@ -239,7 +243,10 @@ class _Snapshot:
 class _Copies(Mapping[str, Document]):
     """The existing documents of a space as instances of one class, in the order of their keys."""
 
-    def __init__(self, cls: type[Document], version: Version, snapshots: Mapping[str, _Snapshot]) -> None:
+    def __init__(
+        self, cls: type[Document], version: Version, snapshots: Mapping[str, _Snapshot], on_read: Callable[[str], None]
+    ) -> None:
+        self._on_read = on_read
         self._cls = cls
         self._program = version.program
         self._snapshots = snapshots
@@ -255,6 +262,7 @@ class _Copies(Mapping[str, Document]):
 
     def __getitem__(self, key: str) -> Document:
         snapshot = self._snapshots[key]
+        self._on_read(key)
         if self._cls not in snapshot.copies:
             snapshot.copies[self._cls] = copy_as(self._cls, self._program, snapshot.dump)
         return snapshot.copies[self._cls]
@@ -327,7 +335,7 @@ class _AllDocuments(Subject):
 
     def _documents_of(self, cls: type[Document]) -> _Copies:
         space = space_in(self._classes, cls)
-        return _Copies(cls, self._versions[space], self._snapshots[space])
+        return _Copies(cls, self._versions[space], self._snapshots[space], partial(self.examined.__setitem__, space))
 
     def _state_of(self, document: DocumentId) -> tuple[Position, DocumentInstance | None]:
         position = self.positions.get(document, NOWHERE)

@@ -63,8 +63,8 @@ class Histories:
         """The value of `positions` when the calls were last matched."""
         self._last: Command | None = None
         """The last command in the cut."""
-        self._unsettled: dict[DocumentId, Place] = {}
-        """The last command of each document since the last cut before it that was settled."""
+        self._unsettled: dict[DocumentId, None] = {}
+        """The documents that have changed since the previous settled cut, in the order of their last commands."""
         if subject.watched is not None:
             self.follow(subject.watched)
 
@@ -183,14 +183,14 @@ class Histories:
         if self.subject.is_settled:
             self._unsettled.clear()
         self._unsettled.pop(document, None)
-        self._unsettled[document] = command.place
+        self._unsettled[document] = None
         self._last = command
         outcome = log.advance()
         self.subject.observe(live)
         try:
             _check_outcome(log, row, outcome)
         except Violation as broken:
-            self.report(broken, [command.place])
+            self.report(broken, command.place)
 
         if command.place == self.checks_from:
             self.checks_from = None
@@ -208,14 +208,21 @@ class Histories:
         announced = self.subject.announce(log.checked.live, kind, row["sender"], row["payload"].encode())
         return announced or f"{log.document} {what} by {row['sender']}"
 
-    def report(self, broken: Violation, places: Iterable[Place] | None = None) -> None:
-        """Record a violation in the cut. `places` led to it: by default, the last commands since the cut was settled."""
+    def report(self, broken: Violation, place: Place | None = None) -> None:
+        """Record a violation in the cut. `place` is the command at fault, unless a check has failed."""
         if self._last is None:
             self._findings.add(broken)
         elif not self._findings.has(broken):
             live = self.logs[self._last.place.document].checked.live
-            before = self._leading_to(reversed(self._unsettled.values()) if places is None else places)
+            before = self._leading_to(self._suspects() if place is None else [place])
             self._findings.add_state(broken, self.subject, live, before, self._at_s(self._last.time_ms))
+
+    def _suspects(self) -> list[Place]:
+        """Return the last commands of the documents that the failed check was reading, or else of those that just changed."""
+        examined = [DocumentId(*each) for each in self.subject.examined.items()]
+        if self._unsettled.keys().isdisjoint(examined):
+            examined = list(reversed(self._unsettled))
+        return [Place(document, self.subject.positions[document]) for document in examined]
 
     def _leading_to(self, places: Iterable[Place]) -> list[str]:
         return [command.line for command in self.merge.leading_to(places, BEFORE)]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from cluster.documents.runtime import ItemId
@@ -159,14 +160,20 @@ class Merge:
         return self._known.get(cause) in self._order
 
     def leading_to(self, places: Iterable[Place], count: int) -> list[Command]:
-        """Return, in causal order, the `count` commands with the shortest chains of causes to these merged places."""
-        found = dict.fromkeys(self._known[place] for place in places if place in self._known)
-        queue = deque(found)
+        """Return, in causal order, the `count` commands with the shortest chains of causes to these merged places.
+
+        A step back in a long history counts as long, because most commands of a busy document concern other documents.
+        """
+        found: dict[int, Command] = {}
+        queue = sorted((0, -self._order[self._known[place]], place) for place in set(places) if place in self._known)
         while queue and len(found) < count:
-            command = queue.popleft()
+            distance, _, place = heappop(queue)
+            command = self._known[place]
+            if self._order[command] in found:
+                continue
+            found[self._order[command]] = command
             cause = None if command.cause is None else self._known.get(command.cause)
-            for earlier in (cause, self._previous.get(command)):
-                if earlier is not None and earlier in self._order and earlier not in found:
-                    found[earlier] = None
-                    queue.append(earlier)
-        return sorted(list(found)[:count], key=self._order.__getitem__)
+            for earlier, length in ((cause, 1), (self._previous.get(command), place.position.index)):
+                if earlier is not None and earlier in self._order:
+                    heappush(queue, (distance + length, -self._order[earlier], earlier.place))
+        return [found[number] for number in sorted(found)]

@@ -152,3 +152,13 @@ def test_a_report_has_the_nearest_causes_and_no_unrelated_command() -> None:
     list(merge.take(math.inf))
     assert merge.leading_to([received.place], 9) == [early, sent, received]
     assert merge.leading_to([received.place], 2) == [sent, received]
+
+
+def test_a_report_prefers_a_quiet_document_to_the_traffic_of_a_busy_one() -> None:
+    busy = [Command(at(A, index), index) for index in range(1, 50)]
+    quiet = [Command(at(B, 1), 0), Command(at(B, 2), 0), Command(at(B, 3), 99, cause=busy[-1].place)]
+    merge = Merge()
+    for command in (*busy, *quiet):
+        merge.add(command)
+    list(merge.take(math.inf))
+    assert merge.leading_to([quiet[-1].place], 4) == [*quiet[:2], busy[-1], quiet[-1]]
