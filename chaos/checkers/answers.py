@@ -10,6 +10,7 @@ using positions.
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -78,10 +79,14 @@ class ResponseChecker(Checker):
         seen = call.own_floor if call.consistency is Consistency.AT_LEAST else call.floor
         if reason == "UNKNOWN_DOCUMENT" and seen[0] > 0:
             raise Violation("linearizability", f"a document that was observed at {seen} is reported as never created: {call}")
-        if reason == "DOCUMENT_DELETED" and not any(
-            other.kind is Kind.DELETE and other.name == call.name for other in self.world.history.calls
-        ):
+        if reason == "DOCUMENT_DELETED" and not self._deletions_max(call.name):
             raise Violation("linearizability", f"a document is reported as deleted, but no client deleted it: {call}")
+
+    def _deletions_max(self, name: Name) -> float:
+        """How often a document may have been deleted. An author's documents can also expire or delete themselves."""
+        if self.world.scenario.authored is not None:
+            return math.inf
+        return sum(other.kind is Kind.DELETE and other.name == name for other in self.world.history.calls)
 
     def _may_be_forgotten(self, call: Call) -> bool:
         """Whether the outcome of a session's write may legitimately be unknown.
@@ -123,7 +128,7 @@ class ResponseChecker(Checker):
     def _recreated(self, call: Call) -> None:
         """Check that a document was deleted before it was created again."""
         epoch = call.place[0]
-        ends = sum(other.kind is Kind.DELETE and other.name == call.name for other in self.world.history.calls)
+        ends = self._deletions_max(call.name)
         if epoch > 1 + ends:
             raise Violation("answers", f"a document was created in epoch {epoch} after only {ends} deletions: {call}")
 
@@ -162,8 +167,8 @@ class ResponseChecker(Checker):
         principal = self.world.principals[viewer]
         if name[0] == "chat" and self.world.scenario.authored is None:
             self._private(name, place, principal, view)
-        if (plan := self.world.scenario.authored) is not None and plan.has_remote_policies:
-            view = None if asked else plan.public_part(view)
+        if (plan := self.world.scenario.authored) is not None and plan.has_remote_policies(name[0]):
+            view = None if asked else plan.public_part(name[0], view)
         first = self.views.setdefault((name, place, principal, asked), view)
         if first != view:
             raise Violation(

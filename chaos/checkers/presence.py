@@ -37,7 +37,7 @@ class Presence(WorkloadChecker):
         self._said: dict[int, tuple[str, bool]] = {}
         """By event number: the sender, and whether the event is addressed only to the sender."""
         self._heard: dict[tuple[str, int, Revision], set[int]] = {}
-        self._fields = {SPACE: FIELD, world.authored.name[0]: world.authored.presence_field}
+        self._fields = {SPACE: FIELD} if world.scenario.authored is None else world.scenario.authored.presence_fields
 
     def lasting(self, name: Name, view: Any) -> Any:
         """The part of a view that comes from the document's state, without cursors."""

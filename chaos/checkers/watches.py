@@ -137,6 +137,6 @@ class Watches(Checker):
     def _awaits_restart(self, client: str, viewer: _Viewer) -> bool:
         """Whether a viewer lacks the full view that follows a change of verdict, which does not move the position."""
         plan = self.world.scenario.authored
-        if plan is None or not plan.has_remote_policies:
+        if plan is None or not plan.has_remote_policies(viewer.name[0]):
             return False
         return self.world.final_view(viewer.name, client) not in (None, self.world.presence.lasting(viewer.name, viewer.view))

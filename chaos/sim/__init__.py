@@ -62,7 +62,7 @@ Clients and operators:
     watchers.py             clients that watch aggregates and index pages
     wasm_residue.py         WebAssembly documents
     random_documents.py     document classes generated from the seed
-    authored.py             the chaos test of an author's document
+    authored/               the chaos test of an author's document or project
     authored_seeds.py       runs such a test with one seed
     authored_parts.py       names the faults and steps of its run, so that a subset can be replayed
     operator.py             moves replicas and transfers leadership

@@ -10,7 +10,9 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
+from multiprocessing.sharedctypes import SynchronizedArray
 
+from chaos.authored.progress import Progress
 from chaos.plans.disasters import CUSTODY_ACTIONS, Action
 from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS, ROLE_MARKS
@@ -27,6 +29,10 @@ from chaos.sim.scenario import Scenario, draw
 
 ScenarioGenerator = Callable[[int], Scenario]
 """Generates the scenario of a seed. It is passed to worker processes by name."""
+OnSeedProgress = Callable[[int, Progress], None]
+"""Receives a seed of an author's test, and how far its run has come."""
+POLL_S = 0.5
+"""How often the progress of worker processes is read."""
 CHUNK = 4
 """The number of seeds sent to a worker process at a time."""
 FAILURES_MAX = 20
@@ -131,9 +137,23 @@ class Totals:
             self.failures.append(outcome)
 
 
+_latest: SynchronizedArray[int] | None = None
+"""In a worker process: the seed and `Progress` that any worker reported last. Unlike a queue, it never blocks a run."""
+
+
+def _share(latest: SynchronizedArray[int]) -> None:
+    global _latest  # shared memory reaches a worker only through its initializer
+    _latest = latest
+
+
+def _publish(seed: int, progress: Progress) -> None:
+    if _latest is not None:
+        _latest[:] = [seed, *progress]
+
+
 def run_seeds(seeds: list[int], drawn: ScenarioGenerator = ORDINARY.scenario) -> list[Outcome]:
     """Run seeds in this process."""
-    return [run(drawn(seed)) for seed in seeds]
+    return [run(drawn(seed), on_progress=partial(_publish, seed)) for seed in seeds]
 
 
 def sweep(
@@ -141,10 +161,11 @@ def sweep(
     jobs: int,
     on_outcome: Callable[[Outcome], None] | None = None,
     drawn: ScenarioGenerator = ORDINARY.scenario,
+    on_progress: OnSeedProgress = lambda seed, progress: None,
 ) -> Totals:
     """Run seeds until all have run or FAILURES_MAX have failed. on_outcome: called after each. drawn: gives the scenarios."""
     totals = Totals()
-    for outcome in _outcomes(iter(seeds), jobs, drawn):
+    for outcome in _outcomes(iter(seeds), jobs, drawn, on_progress):
         totals.add(outcome)
         if on_outcome is not None:
             on_outcome(outcome)
@@ -154,13 +175,15 @@ def sweep(
     return totals
 
 
-def _outcomes(seeds: Iterator[int], jobs: int, drawn: ScenarioGenerator) -> Iterator[Outcome]:
+def _outcomes(seeds: Iterator[int], jobs: int, drawn: ScenarioGenerator, on_progress: OnSeedProgress) -> Iterator[Outcome]:
     if jobs <= 1:
         for seed in seeds:
-            yield run(drawn(seed))
+            yield run(drawn(seed), on_progress=partial(on_progress, seed))
         return
     # Spawn new interpreters, because a forked one would inherit the threads of a progress bar.
-    with ProcessPoolExecutor(jobs, mp_context=multiprocessing.get_context("spawn")) as pool:
+    context = multiprocessing.get_context("spawn")
+    latest = context.Array("q", 1 + len(Progress._fields))
+    with ProcessPoolExecutor(jobs, mp_context=context, initializer=_share, initargs=(latest,)) as pool:
         waiting: set[Future[list[Outcome]]] = set()
         try:
             while True:
@@ -168,7 +191,10 @@ def _outcomes(seeds: Iterator[int], jobs: int, drawn: ScenarioGenerator) -> Iter
                     waiting.add(pool.submit(run_seeds, chunk, drawn))
                 if not waiting:
                     return
-                done, waiting = wait(waiting, return_when=FIRST_COMPLETED)
+                done, waiting = wait(waiting, POLL_S, FIRST_COMPLETED)
+                seed, *progress = latest[:]
+                if any(progress):
+                    on_progress(seed, Progress(*progress))
                 for future in done:
                     yield from future.result()
         finally:

@@ -45,7 +45,8 @@ def heal(world: World) -> None:
     if scenario.archive is not None and scenario.archive.recovers and scenario.archive.late:
         world.old_disks = {node.name: (node.disk.copied(), len(node.core.routing.map.shards)) for node in world.running()}
     world.sites.disarm()
-    world.authored.heal()
+    if world.authored is not None:
+        world.authored.heal()
     world.cashiers.heal()
     world.archiving.heal()
     for link in world.network.links.values():

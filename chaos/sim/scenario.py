@@ -24,7 +24,7 @@ from chaos.plans.operations import ScheduledOperation
 from chaos.plans.privacy import PrivacyPlan
 from chaos.plans.topology import Topology
 from chaos.sim import expensive_workload, help_desk, uploading
-from chaos.sim.authored import AuthoredPlan
+from chaos.sim.authored.plan import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.broken_lanes import BROKEN_LANES
 from chaos.sim.client_rebalancing import GATHERING

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from chaos.authored.progress import OnProgress
 from chaos.authored.shrinking import shrink_list
 from chaos.authored.steps import Step
 from chaos.plans.aimed import Trigger
@@ -36,9 +37,15 @@ class ShrinkResult:
 class Shrinker:
     """A delta debugger that minimizes a failing scenario by keeping each smaller variant that fails the same checker."""
 
-    def __init__(self, scenario: Scenario, runs_max: int = RUNS_MAX, on_run: Callable[[Scenario], None] | None = None) -> None:
+    def __init__(
+        self,
+        scenario: Scenario,
+        runs_max: int = RUNS_MAX,
+        on_run: Callable[[Scenario], None] | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> None:
         """Raises ValueError if the scenario does not fail."""
-        outcome = run(scenario)
+        outcome = run(scenario, on_progress=on_progress)
         if not outcome.failed:
             raise ValueError(f"seed {scenario.seed} does not fail")
         self.best = ShrinkResult(scenario, outcome, 1)
@@ -46,6 +53,7 @@ class Shrinker:
         self._passed: list[Scenario] = []
         """Candidates that did not fail, cached because each round generates many of them again."""
         self._on_run = on_run
+        self._on_progress = on_progress
 
     def shrink(self) -> ShrinkResult:
         """Shrink until nothing more can be left out, or `runs_max` is reached."""
@@ -81,6 +89,8 @@ class Shrinker:
             self._shrink_list(self.best.scenario.rollouts, lambda kept: replace(self.best.scenario, rollouts=tuple(kept)))
             self._shrink_list(self.best.scenario.work, lambda kept: replace(self.best.scenario, work=tuple(kept)))
             if self.best.scenario.authored is not None:
+                if len(self.best.outcome.taken) < len(self.best.scenario.authored.steps):
+                    self._fails(self._with_steps(self.best.outcome.taken))
                 self._shrink_list(self.best.scenario.authored.steps, self._with_steps)
                 continue  # only parts that have names are left out, and every actor belongs to the test
             self._shorten_faults()
@@ -129,7 +139,7 @@ class Shrinker:
         if self.best.runs >= self._runs_max or candidate in self._passed:
             return False
         self.best.runs += 1
-        outcome = run(candidate)
+        outcome = run(candidate, on_progress=self._on_progress)
         failed = outcome.failed and outcome.checker == self.best.outcome.checker
         if failed:
             self.best = ShrinkResult(candidate, outcome, self.best.runs)

@@ -75,7 +75,8 @@ def warm_up(world: World) -> None:
     world.routers.start()
     for client in world.clients:
         client.start()
-    world.authored.create()
+    if world.authored is not None:
+        world.authored.create()
     if world.scenario.help_desk:
         world.help_desk.open()
     world.began_ms = world.now_ms

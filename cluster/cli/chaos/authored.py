@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster.cli.output import err, only_text, out, print_json, progress, say, table, wants_json
+from cluster.cli.output import err, only_text, out, print_json, say, table, wants_json
 from cluster.errors import ClusterError
 from cluster.foundation.command_errors import Exit, WrongUsage
 from cluster.foundation.humanize import counted
@@ -16,12 +15,12 @@ from cluster.foundation.suggestions import moot
 
 if TYPE_CHECKING:
     from chaos.authored.coverage import ChaosCoverage
+    from chaos.authored.progress import Progress, ProgressLines
     from chaos.sim.run import Outcome
     from cluster.chaos.declaration import Declaration
 
 SHOWN: Final = 3
 """The maximum number of failures to shrink and show, each from a different check."""
-SHRINK_RUNS: Final = 80
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 
@@ -33,21 +32,23 @@ def run_test(test_path: str, seeds: range, jobs: int) -> Exit:
     from chaos.sim.authored_seeds import draw_test
     from chaos.sim.batch import sweep
 
-    with progress("seeds", len(seeds)) as advance:
+    lines = _progress_lines()
 
-        def report_outcome(outcome: Outcome) -> None:
-            if outcome.failed:
-                tell_failure(outcome, _again(test_path, outcome.seed))
-            advance()
+    def report_outcome(outcome: Outcome) -> None:
+        if outcome.failed:
+            tell_failure(outcome, _again(test_path, outcome.seed))
 
-        totals = sweep(seeds, min(jobs, len(seeds)), report_outcome, partial(draw_test, test_path))
+    def report_progress(seed: int, progress: Progress) -> None:
+        lines.of(f"seed {seeds.index(seed) + 1} of {len(seeds)}")(progress)
+
+    totals = sweep(seeds, min(jobs, len(seeds)), report_outcome, partial(draw_test, test_path), report_progress)
     if wants_json():
         failures = [_row(test_path, outcome) for outcome in totals.failures]
         print_json({"test": test_path, "seeds": totals.seeds, "first": seeds[0], "failures": failures})
     else:
         first = {outcome.checker: outcome for outcome in reversed(totals.failures)}
         for outcome in list(first.values())[:SHOWN]:
-            _show_shrunk(test_path, outcome)
+            _show_shrunk(test_path, outcome.seed)
         show_outcomes(declaration, ChaosCoverage(totals.marks))
         failed = len(totals.failures)
         say(f"\n{failed} of {counted(totals.seeds, 'seed')} failed", "red" if failed else "green")
@@ -83,7 +84,7 @@ def run_again(test_path: str, seed: int, only: str, *, debug: bool) -> Exit:
         except ValueError as error:
             raise WrongUsage(str(error), next_step=f"{_again(test_path, seed)} prints the parts that it needs") from None
     broken: list[Violation] = []
-    outcome = run(scenario, detailed=True, on_violation=broken.append)
+    outcome = run(scenario, detailed=True, on_violation=broken.append, on_progress=_progress_lines().of(f"seed {seed}"))
     if not outcome.failed:
         out.lines("\n".join(outcome.story))
         say(f"seed {seed} passed", "green")
@@ -118,23 +119,22 @@ def load_chaos_test(test_path: str) -> Declaration:
     return declaration
 
 
-def _show_shrunk(test_path: str, outcome: Outcome) -> None:
-    """Shrink a failing run and print the result."""
-    from chaos.authored.report import failure_text, shrunk_line
-    from chaos.sim import authored_parts as parts
-    from chaos.sim.authored_seeds import draw_test, failure_of
-    from chaos.sim.shrink import Shrinker
+def _progress_lines() -> ProgressLines:
+    from chaos.authored.progress import ProgressLines
 
-    drawn = draw_test(test_path, outcome.seed)
-    err.print(f"shrinking seed {outcome.seed}: rerunning it with fewer faults and steps")
-    with progress("runs", SHRINK_RUNS) as advance:
-        small = Shrinker(drawn, SHRINK_RUNS, lambda _: advance()).shrink()
-    assert drawn.authored is not None
-    assert small.scenario.authored is not None
-    before = (len(drawn.faults), len(drawn.authored.steps))
-    shrunk = shrunk_line(before, (len(small.scenario.faults), len(small.scenario.authored.steps)), small.runs)
-    replay_command = _again(test_path, outcome.seed, ",".join(parts.names_of(small.scenario, drawn)))
-    out.lines(failure_text(replace(failure_of(small.outcome), shrunk=shrunk), replay_command))
+    return ProgressLines((lambda line: None) if wants_json() else err.lines)
+
+
+def _show_shrunk(test_path: str, seed: int) -> None:
+    """Shrink a failing run and print the result."""
+    from chaos.authored.report import failure_text
+    from chaos.sim import authored_parts as parts
+    from chaos.sim.authored_seeds import draw_test, shrink_scenario
+
+    drawn = draw_test(test_path, seed)
+    err.print(f"shrinking seed {seed}: rerunning it with fewer faults and steps")
+    failure, small = shrink_scenario(drawn, _progress_lines().of(f"shrinking seed {seed}"))
+    out.lines(failure_text(failure, _again(test_path, seed, ",".join(parts.names_of(small, drawn)))))
     say("debug    the same with --pdb: stops where the check fails\n")
 
 

@@ -18,7 +18,7 @@ from chaos.authored.coverage import ENDED
 from chaos.authored.loading import NoSuchTest, load_test
 from chaos.authored.report import Failure
 from chaos.plans.faults import ClientRestart
-from chaos.sim.authored import plan_of
+from chaos.sim.authored.plan import plan_of
 from chaos.sim.authored_seeds import draw_test, run_seed
 from chaos.sim.run import run
 from chaos.sim.scenario import draw_authored
@@ -162,7 +162,7 @@ def test_the_command_reports_the_events_the_state_and_how_to_reproduce() -> None
     done = moot("planted.py::ChattyPlayers", "--seed", str(seed), "--jobs", "1")
     assert done.returncode == 1, done.stderr
     assert f"seed {seed} FAILED  cards_of_others_are_secret: assert told <= " in done.stdout
-    assert done.stderr.startswith(f"seed {seed} FAILED  cards_of_others_are_secret: "), "it is told before it is reduced"
+    assert f"seed {seed} FAILED  cards_of_others_are_secret: " in done.stderr.partition("shrinking")[0]
     assert "shrunk from " in done.stdout
     assert re.search(r"draw\(\) (-> done|is in flight)", done.stdout), "others may see it before its sender does"
     assert "@test sees {" in done.stdout

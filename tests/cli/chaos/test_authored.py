@@ -30,7 +30,7 @@ def chaos(monkeypatch, tmp_path):
     def run(scenario, **options):
         return Outcome(scenario.seed, "it shows", "secret", 1, 1.0, 0.0, "", faults={}, marks={}, story=["ann draws"])
 
-    for module in ("batch", "shrink", "run"):  # the first two import it from the last
+    for module in ("batch", "shrink", "authored_seeds", "run"):  # the others import it from the last
         monkeypatch.setattr(f"chaos.sim.{module}.run", run)
     monkeypatch.setattr(authored_seeds, "load_test", lambda place: declaration)
     for module in (authored, live):

@@ -20,7 +20,7 @@ def test_rare_events_are_listed_only_on_request(
     options: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     passed = Outcome(1, "", "", 100, 1000.0, 0.0, "trace", faults={"leader_crash": 2}, marks={"elections": 3})
-    monkeypatch.setattr("chaos.sim.batch.run", lambda scenario: passed)
+    monkeypatch.setattr("chaos.sim.batch.run", lambda scenario, **options: passed)
     shown = called("chaos", "sim", "--seeds", "1", "--jobs", "1", *options, cwd=tmp_path).out
     assert "faults   2 leader crash\nreached  1 of " in shown
     assert "0 of 1 seed failed" in shown
@@ -34,7 +34,7 @@ def halts_fail(monkeypatch):
     def halts(scenario):
         return scenario.disasters is not None and any(isinstance(each, CommandHalts) for each in scenario.disasters.disasters)
 
-    def run(scenario):
+    def run(scenario, **options):
         verdict = ("still halted", "repairs") if halts(scenario) else ("", "")
         return Outcome(scenario.seed, *verdict, 100, 1000.0, 0.0, "trace", faults={}, marks={"isolations": 1})
 
@@ -60,7 +60,7 @@ def test_shrink_removes_the_disasters_that_a_failure_does_not_need(halts_fail, t
 
 
 def test_a_failing_episode_is_reported_with_the_commands_that_repeat_it(monkeypatch, tmp_path):
-    def run(scenario):
+    def run(scenario, **options):
         (disaster,) = scenario.disasters.disasters
         return Outcome(scenario.seed, f"broken in {disaster.episode}", "repairs", 100, 1000.0, 0.0, "", faults={}, marks={})
 
@@ -75,7 +75,7 @@ def test_a_failing_episode_is_reported_with_the_commands_that_repeat_it(monkeypa
 def test_a_seed_that_fails_across_regions_is_replayed_with_its_topology(options, monkeypatch, tmp_path):
     scenarios = []
 
-    def run(scenario, detailed=False):
+    def run(scenario, detailed=False, **options):
         scenarios.append(scenario)
         return Outcome(scenario.seed, "too slow", "liveness", 100, 1000.0, 0.0, "", faults={}, marks={})
 
@@ -133,14 +133,14 @@ def test_disasters_are_refused_for_the_test_of_an_author(option, tmp_path):
 @pytest.mark.parametrize(("reached", "code"), [(PAIRS, 0), (PAIRS[1:], 1)], ids=["all", "all but one"])
 def test_a_privacy_sweep_fails_if_it_misses_a_pair(reached, code, monkeypatch, tmp_path):
     passed = Outcome(1, "", "", 100, 1000.0, 0.0, "trace", faults={}, marks=dict.fromkeys(reached, 1))
-    monkeypatch.setattr("chaos.sim.batch.run", lambda scenario: passed)
+    monkeypatch.setattr("chaos.sim.batch.run", lambda scenario, **options: passed)
     shown = called("chaos", "sim", "--privacy", "--seeds", "1", "--jobs", "1", cwd=tmp_path)
     assert shown.code == code
     assert (f"no seed has reached {PAIRS[0]};" in shown.out) == bool(code)
 
 
 def test_shrink_removes_the_privacy_episodes_that_do_not_leak(monkeypatch, tmp_path):
-    def run(scenario):
+    def run(scenario, **options):
         leaks = any(episode.name[1] == "late_edit.live" for episode in scenario.privacy.episodes)
         return Outcome(scenario.seed, "leaks" * leaks, "noninterference" * leaks, 100, 1000.0, 0.0, "", faults={}, marks={})
 
@@ -158,7 +158,7 @@ def test_an_episode_cannot_be_combined_with_another_suite(tmp_path):
 def test_a_planted_bug_is_shrunk_in_one_region_unless_others_are_named(regions, monkeypatch, tmp_path):
     topologies = []
 
-    def run(scenario):
+    def run(scenario, **options):
         topologies.append(scenario.topology)
         return Outcome(scenario.seed, "", "", 100, 1000.0, 0.0, "", faults={}, marks={})
 
