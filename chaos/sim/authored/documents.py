@@ -61,6 +61,8 @@ class Documents:
         self._lagging: set[DocumentId] = set()
         self._gated: dict[DocumentId, None] = {}
         """The documents with an ask whose recipient a remote policy may yet admit."""
+        self._admitted: dict[tuple[DocumentId, Principal], set[str]] = {}
+        """The asks that a principal could answer when the gate last had its verdicts."""
         self._reading: set[tuple[DocumentId, str]] = set()
 
     # -- states ------------------------------------------------------------------------------------------------------
@@ -109,15 +111,28 @@ class Documents:
     # -- links and verdicts, which a leader obtains only for documents in use -----------------------------------------
 
     def open_asks(self, live: LiveDocument, who: Principal) -> list[OpenAsk]:
-        """Return a document's open asks to a principal. If the gate may lack a verdict, have the leader obtain it."""
-        asks = live.open_asks(who)
+        """Return a document's open asks to a principal.
+
+        A gate must not run without its verdicts. Until the leader has them, it admits the principal to no further ask.
+        """
         instance = live.instance
-        if instance is None or instance.remote_policies is None or instance.pending is None:
+        if instance is None or instance.pending is None or instance.remote_policies is None:
+            return live.open_asks(who)
+        pending = instance.pending
+        policies = instance.remote_policies
+        asks = pending.open_asks(who)
+        gated = {ask.id for ask in asks if pending.is_gated(ask.id)}
+        if not gated:
             return asks
-        if len(asks) < len(instance.pending.open_asks(who)):
-            self._gated[live.id] = None
+
+        if policies.verdicts_of(who).keys() >= set(policies.sources(policies.uses.gate)):
+            self._admitted[live.id, who] = {ask.id for ask in live.open_asks(who)}
+        else:
             self._read(live.id, str(who))
-        return asks
+        withheld = gated - self._admitted.get((live.id, who), set())
+        if withheld:
+            self._gated[live.id] = None
+        return [ask for ask in asks if ask.id not in withheld]
 
     def follow_up(self) -> None:
         """Read the documents whose links have lagged since the last call, and offer asks that were gated to the workers."""
