@@ -74,7 +74,7 @@ def runs(monkeypatch, tmp_path):
     sent = {"actor": 0, "channel": "draw", "parameters": {}, "began_s": 0, "ended_s": 1, "applied": False}
     calls = [LiveCall(outcome=outcome, **sent) for outcome in ("done", "done", "Empty")]
     broken = FailedCheck(check="secret", what="it shows", at_s=1, position="", state=None, before=["ann draws"])
-    record = SimpleNamespace(seed=7, calls=calls, violations=[broken], marks={}, faults=[], positions=3)
+    record = SimpleNamespace(seed=7, calls=calls, violations=[broken], marks={}, warnings=[], faults=[], positions=3)
     runs = SimpleNamespace(own=AsyncMock(return_value=record), staging=AsyncMock(return_value=record))
     monkeypatch.setattr("chaos.live.authored.run.run_live", runs.own)
     monkeypatch.setattr("chaos.live.authored.run.run_there", runs.staging)
@@ -103,6 +103,7 @@ def test_a_live_failure_is_reported_with_the_command_for_the_same_cluster(chaos,
             f"again | moot chaos live {TEST} --seconds 60 --seed 7 {options}".strip(),
             "message | done | no answer | refused",
             "draw | 2 | 0 | 1 Empty",
+            "checks that never ran: cards_of_others_are_secret",
             "3 messages, 0 faults, seed 7; 3 states of the document checked",
             "1 check failed",
         ],
