@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, get_type_hints
 
 from cluster.documents.api.document import Document, FieldDescriptor
 from cluster.documents.declaration.links import Linked
+from cluster.documents.declaration.presence import Unreadable
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.state import FieldOptions, FieldSpec, Journal, StateRoot, field_spec, state_type
@@ -54,6 +55,8 @@ def _layout_of(cls: type[Document], program: DocumentProgram) -> _Layout:
     declared = {name: _field_of(cls, name) for name in declaration.fields if name.isidentifier()}
     members: dict[str, Any] = {name: FieldDescriptor(name) for name in declared}
     members |= {link.name: _link_of(cls, link) for link in declaration.links}
+    if declaration.presence is not None:
+        members[declaration.presence.name] = Unreadable(declaration.presence.name, None)
     members |= {"__module__": cls.__module__, "__qualname__": cls.__qualname__}
     fields = declaration.fields | declared
     return _Layout(type(cls)(cls.__name__, (cls,), members), fields, BlobFields(fields))  # type: ignore[misc]
