@@ -434,6 +434,7 @@ _STATE_STYLES: Final = {
     "starting": "yellow",
     "draining": "yellow",
     "decommissioning": "yellow",
+    "cut off": "red",
     "dead": "red",
     "stopped": "red",
 }

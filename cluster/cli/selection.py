@@ -22,7 +22,7 @@ _ON_ANY_CLUSTER: Final = (
     r"deploy|rollback|worker|status|top|dashboard|nodes|where|backup release|secrets rotate"
     r"|(?:access|authority|doc|node(?! init| start)|shards(?: retired)?|space(?! explain)|support|token) [a-z][a-z-]*"
 )
-_ON_LOCAL_CLUSTER: Final = "up|down|kill|pause|restart"
+_ON_LOCAL_CLUSTER: Final = "up|down|kill|pause|restart|cut|heal"
 _SUGGESTED: Final = rf"(?<![\w./@-])moot (?P<name>{_ON_ANY_CLUSTER}|(?P<local>{_ON_LOCAL_CLUSTER}))(?![\w-]| --data )"
 """The start of a suggestion that needs a cluster. A test compares the names with the options that the commands accept."""
 

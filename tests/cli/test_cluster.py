@@ -85,7 +85,7 @@ def commands_in_its_home(home: Path) -> Typed:
 def test_a_second_up_starts_and_deploys_nothing(typed: Typed) -> None:
     again = typed("up", "--detach", "--json").json
     assert (again["started"], again["deployed"]) == ([], [])
-    assert typed("up", "--nodes", "5", "--detach").code == Exit.USAGE
+    assert typed("up", "--nodes", "2", "--detach").code == Exit.REFUSED
 
 
 def test_document_from_code_to_replay_without_a_cluster(typed: Typed, home: Path) -> None:

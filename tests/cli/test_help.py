@@ -53,6 +53,8 @@ def test_all_documented_commands_exist() -> None:
         "down",
         "kill",
         "pause",
+        "cut",
+        "heal",
         "restart",
         "status",
         "nodes",

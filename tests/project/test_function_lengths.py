@@ -23,7 +23,6 @@ LONGER = {
     "cli/chaos/sim.py:shrink": 78,
     "cli/doc/fork.py:fork": 93,
     "cli/doc/repair.py:repair": 89,
-    "cli/local/commands.py:up": 91,
     "cli/node/start.py:start": 87,
     "cli/security/authority.py:add": 191,
     "cli/security/token.py:create": 93,

@@ -1,4 +1,4 @@
-"""`moot up`, `down`, `kill`, `pause`, `restart`: runs a cluster on this machine."""
+"""`moot up` and `down`: runs a cluster on this machine."""
 
 from __future__ import annotations
 
@@ -6,17 +6,22 @@ import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 from rich.live import Live
 
+from cluster.cli.chaos.topology import Regions
 from cluster.cli.cluster_calls import open_client, run
 from cluster.cli.local.dashboard import LocalDashboard
 from cluster.cli.local.project_workers import has_workers, project_workers
-from cluster.cli.local.supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervise_nodes
+from cluster.cli.local.regions import region_of, settings_for, topology_of
+from cluster.cli.local.relay import prepare_relay, stop_relay
+from cluster.cli.local.resize import resize
+from cluster.cli.local.supervisor import start_supervisor, stop_supervisor, supervise_nodes
+from cluster.cli.local.waiting import HEALTHY_TIMEOUT_S, Timeout, wait_for_servers
 from cluster.cli.output import command, if_json, note, out, print_line, say, suggest, table, wants_json
 from cluster.cli.selection import with_selection
 from cluster.cli.status.report import fetch_status, overview
@@ -24,9 +29,8 @@ from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
 from cluster.documents.deploy.project import is_project
 from cluster.errors import ClusterError
-from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
+from cluster.foundation.command_errors import CommandFailed, Exit, Refused, WrongUsage
 from cluster.foundation.config import SHARDS_MAX
-from cluster.foundation.humanize import counted
 from cluster.foundation.python_support import require_supported_python
 from cluster.foundation.suggestions import moot, quoted
 from cluster.ids import Principal
@@ -39,59 +43,72 @@ from cluster.tools.local.local_cluster import (
     ClusterExists,
     LocalCluster,
     LocalNode,
-    describe_exit,
 )
-from cluster.tools.local.ports import reserve_preferred
-from cluster.tools.local.routers import wait_for_router
-from cluster.tools.rpc.calls import ask_one
-from cluster.tools.status.readiness import wait_healthy
-from cluster.v1 import admin_pb2
+from cluster.tools.local.ports import PORT_STEP, reserve_preferred
 
-HEALTHY_TIMEOUT_S: Final = 60.0
 REFRESH_S: Final = 1.0
 CONTEXT_VALID_S: Final = 365 * 86_400
 CONTEXT_RENEW_S: Final = 30 * 86_400
 
-NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1, or a router such as r1.", metavar="NODE")]
-Timeout = Annotated[float, typer.Option("--timeout", help="Time to wait for the cluster to become healthy, in seconds.", min=1)]
+Nodes = Annotated[
+    int | None, typer.Option("--nodes", help="Number of nodes. Default: unchanged, initially 3.", min=1, max=NODES_MAX)
+]
+Detach = Annotated[bool, typer.Option("--detach", help="Return once the cluster is healthy, and leave the nodes running.")]
+Shards = Annotated[
+    int | None,
+    typer.Option("--shards", help="Number of shards in a new cluster. Default: one per node.", min=1, max=SHARDS_MAX),
+]
+Routers = Annotated[
+    int | None,
+    typer.Option("--routers", help="Number of stateless routers. Default: unchanged, initially 0.", min=0, max=NODES_MAX),
+]
+Port = Annotated[
+    int | None,
+    typer.Option(
+        "--port",
+        help=f"First port of a new cluster. Each node takes the next {PORT_STEP}. Default: {PORT_BASE} if free, otherwise any.",
+        min=1024,
+        max=65_000,
+    ),
+]
+Secure = Annotated[
+    bool, typer.Option("--secure", help="Create a secure cluster, with TLS and authentication as in production.")
+]
+Dashboard = Annotated[bool, typer.Option("--dashboard/--no-dashboard", help="Serve the web dashboard. Ignored with --detach.")]
+Traces = Annotated[
+    str, typer.Option("--traces", help="Endpoint to which newly started nodes export traces of all calls.", metavar="URL")
+]
+WebhookSecretsFile = Annotated[
+    Path | None,
+    typer.Option("--webhook-secrets", help="TOML file of webhook secrets, for nodes started from now on.", metavar="FILE"),
+]
 
 
 @command
 def up(
-    nodes: Annotated[
-        int | None, typer.Option("--nodes", help="Number of nodes in a new cluster. Default: 3.", min=1, max=NODES_MAX)
-    ] = None,
+    nodes: Nodes = None,
     folder: Folder = DEFAULT_FOLDER,
-    detach: Annotated[
-        bool, typer.Option("--detach", help="Return once the cluster is healthy, and leave the nodes running.")
-    ] = False,
-    shards: Annotated[
-        int | None,
-        typer.Option("--shards", help="Number of shards in a new cluster. Default: one per node.", min=1, max=SHARDS_MAX),
-    ] = None,
-    routers: Annotated[
-        int | None,
-        typer.Option("--routers", help="Number of stateless routers. Default: unchanged, initially 0.", min=0, max=NODES_MAX),
-    ] = None,
-    secure: Annotated[
-        bool, typer.Option("--secure", help="Create a secure cluster, with TLS and authentication as in production.")
-    ] = False,
-    dashboard: Annotated[
-        bool, typer.Option("--dashboard/--no-dashboard", help="Serve the web dashboard. Ignored with --detach.")
-    ] = True,
-    traces: Annotated[
-        str, typer.Option("--traces", help="Endpoint to which newly started nodes export traces of all calls.", metavar="URL")
-    ] = "",
-    webhook_secrets: Annotated[
-        Path | None,
-        typer.Option("--webhook-secrets", help="TOML file of webhook secrets, for nodes started from now on.", metavar="FILE"),
-    ] = None,
+    detach: Detach = False,
+    shards: Shards = None,
+    routers: Routers = None,
+    regions: Regions = "",
+    port: Port = None,
+    secure: Secure = False,
+    dashboard: Dashboard = True,
+    traces: Traces = "",
+    webhook_secrets: WebhookSecretsFile = None,
     timeout: Timeout = HEALTHY_TIMEOUT_S,
 ) -> None:
     """Start a local cluster and deploy the example document types.
 
     If the cluster already exists, its stopped nodes are started. The command shows the cluster's status until Ctrl-C, which
     stops all nodes. Data is kept for the next `moot up`.
+
+    With --nodes, an existing cluster grows or shrinks. Nodes are decommissioned before they are removed, and a cluster cannot
+    shrink below its replication factor, which is 3 once it has three nodes. Repeat an interrupted command to complete it.
+
+    With --regions, the nodes of a new cluster are assigned to the regions a, b and c in turn, which become their zones. A relay
+    delays the traffic between regions, but not that of clients.
 
     A node exits if document code runs too long and cannot be interrupted. Such a node is restarted automatically, even with
     --detach. In a project directory and without --detach, the command also runs the @worker functions, like `moot worker
@@ -100,8 +117,9 @@ def up(
     With --secure, all commands work unchanged, because they read the secrets from the cluster's directory. Applications use the
     context file in that directory. With --routers, that file lists the routers instead of the nodes.
 
-    Exit codes: 0 the cluster became healthy. 1 it did not become healthy in time. 2 the existing cluster has a different number
-    of nodes, or is not secure. 3 another program uses one of the cluster's ports; nothing was started.
+    Exit codes: 0 the cluster became healthy. 1 it did not become healthy in time. 2 the existing cluster has other regions or
+    ports, or is not secure. 3 another program uses one of the cluster's ports; nothing was started. 4 the cluster cannot shrink
+    that far, or a part of it is cut off.
 
     Example: moot up --nodes 3 --detach && moot status
     """
@@ -110,44 +128,101 @@ def up(
         from cluster.router.auth.webhook_secrets import WebhookSecrets
 
         WebhookSecrets(str(webhook_secrets))  # reports an invalid file before anything has changed
-    with reserve_preferred(PORT_BASE) as near:
-        local = _open_or_create(folder, nodes, shards, secure, near)
+    with reserve_preferred(port or PORT_BASE) as near:
+        local, is_new = _open_or_create(folder, nodes, shards, secure, near, port, regions)
+        was_running = bool(local.running)
+        if not was_running:
+            stop_relay(local)  # the nodes may have ended without `moot down`
+        _check_not_cut(local)
         if webhook_secrets is not None:
             local.use_webhook_secrets(webhook_secrets)
         if routers is not None:
             local.scale_routers(routers)
-        local.check_ports(*local.servers)
         flags = ("--traces", traces, "--traces-permille", "1000") if traces else ()
-        started = [node.node_id for node in local.servers if local.start(node, flags)]
-        for node in local.servers:
-            local.resume(node)
-        note(f"starting {', '.join(started)} ..." if started else "all nodes are already running")
+        started = _start(local, flags)
+
+        def get_ready() -> list[str]:
+            if nodes is not None and not is_new:
+                run(wait_for_servers(local, timeout))
+                started.extend(run(resize(local, nodes, flags, timeout)))
+            return run(_ready(local, timeout))
+
         if detach:
-            try:
-                deployed = run(_ready(local, timeout))
-            except AddressTaken:
-                for name in started:  # they would take the other cluster's nodes for their peers
-                    local.stop(local.find(name))
-                raise
-            finally:
-                start_supervisor(local)
-            _tell_ready(local, started, deployed)
-            if not wants_json() and has_workers(Path()):
-                say("workers  do not run with --detach", hint="moot worker . --reload")
-            return
-        try:
-            deployed = run(_ready(local, timeout))
-            page = LocalDashboard(local) if dashboard and not wants_json() else None
-            _tell_ready(local, started, deployed, page.url if page else "")
-            run(_show(local, page))
-        except KeyboardInterrupt:
-            pass
-        finally:
+            _run_detached(local, started, get_ready)
+        else:
+            _run_in_foreground(local, started, get_ready, dashboard=dashboard, was_running=was_running)
+
+
+def _check_not_cut(local: LocalCluster) -> None:
+    if local.network.cuts:
+        raise Refused(
+            f"the cluster cannot become healthy or change its size while {' and '.join(local.network.cuts)} "
+            f"{'is' if len(local.network.cuts) == 1 else 'are'} cut off",
+            next_step=moot("heal"),
+            reason="BLOCKED",
+        )
+
+
+def _start(local: LocalCluster, flags: Sequence[str]) -> list[str]:
+    """Start the stopped servers and resume the paused ones. Returns the former. Raises AddressTaken."""
+    try:
+        prepare_relay(local)
+        local.check_ports(*local.servers)
+        started = [node.node_id for node in local.servers if local.start(node, flags)]
+    except BaseException:
+        if not local.running:
+            stop_relay(local)
+        raise
+    for node in local.servers:
+        local.resume(node)
+    note(f"starting {', '.join(started)} ..." if started else "all nodes are already running")
+    return started
+
+
+def _run_detached(local: LocalCluster, started: list[str], get_ready: Callable[[], list[str]]) -> None:
+    try:
+        deployed = get_ready()
+    except AddressTaken:
+        for server in local.servers:
+            if server.node_id in started:  # it would take the other cluster's nodes for its peers
+                local.stop(server)
+        raise
+    finally:
+        start_supervisor(local)
+    _tell_ready(local, started, deployed)
+    if not wants_json() and has_workers(Path()):
+        say("workers  do not run with --detach", hint="moot worker . --reload")
+
+
+def _run_in_foreground(
+    local: LocalCluster, started: list[str], get_ready: Callable[[], list[str]], *, dashboard: bool, was_running: bool
+) -> None:
+    stops = True
+    try:
+        deployed = get_ready()
+        page = LocalDashboard(local) if dashboard and not wants_json() else None
+        _tell_ready(local, started, deployed, page.url if page else "")
+        run(_show(local, page))
+    except KeyboardInterrupt:
+        pass
+    except (CommandFailed, ClusterError) as error:
+        # A resize that fails must not take down a cluster that is in use.
+        stops = not was_running or isinstance(error, AddressTaken)
+        raise
+    finally:
+        if stops:
             try:
                 note("\nstopping all nodes ...")
             finally:  # `note` fails if the reader of the output has exited
-                stop_supervisor(local)
-                local.stop_all()
+                _stop(local)
+
+
+def _stop(local: LocalCluster) -> bool:
+    """Stop all processes of the cluster. Returns whether all servers stopped gracefully."""
+    stop_supervisor(local)
+    polite = local.stop_all()
+    stop_relay(local)
+    return polite
 
 
 def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], page: str = "") -> None:
@@ -157,48 +232,51 @@ def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], pa
         _print_nodes(local, deployed, page)
 
 
-def _open_or_create(folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int) -> LocalCluster:
+def _open_or_create(
+    folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int, port: int | None = None, regions: str = ""
+) -> tuple[LocalCluster, bool]:
+    """Return the cluster, and whether it is new. Raises WrongUsage if an option cannot apply to the existing one."""
     folder = folder.absolute()
+    topology = topology_of(regions)
     if not (folder / "cluster.json").exists():
         count = nodes or 3
         with contextlib.suppress(ClusterExists):  # a concurrent `moot up` created it
-            return LocalCluster.create(folder, count, shards=shards or count, near=near, http=True, secure=secure)
+            created = LocalCluster.create(
+                folder,
+                count,
+                shards=shards or count,
+                settings=settings_for(topology),
+                near=near,
+                port=port or 0,
+                regions=regions,
+                http=True,
+                secure=secure,
+            )
+            return created, True
 
     local = LocalCluster.open(folder)
     local.keep_private()
     if secure and not local.secure:
-        raise WrongUsage(
-            f"{folder} holds a plain cluster, which cannot be converted to a secure one",
-            state="nothing was started",
-            next_step="start another cluster elsewhere with --data DIR",
+        raise _unchangeable(f"{folder} holds a plain cluster, which cannot be converted to a secure one", "--secure")
+    if regions and topology != topology_of(local.network.regions):
+        has = f"with --regions {local.network.regions}" if local.network.regions else "without regions"
+        raise _unchangeable(f"{folder} holds a cluster {has}, and only a new cluster can be given regions", "--regions")
+    if port is not None and port != local.first_port:
+        first = local.nodes[0]
+        raise _unchangeable(
+            f"{folder} holds a cluster whose ports cannot change: {first.node_id} is at {first.address}", "--port"
         )
-    if nodes is not None and nodes != len(local.nodes):
-        raise WrongUsage(
-            f"{folder} holds a cluster of {counted(len(local.nodes), 'node')}, not {nodes}",
-            state="nothing was started",
-            next_step="omit --nodes, or start another cluster elsewhere with --data DIR",
-        )
-    return local
+    return local, False
 
 
-@contextlib.contextmanager
-def _on_own_ports(local: LocalCluster, *nodes: LocalNode) -> Iterator[None]:
-    """Raise AddressTaken after a wait for nodes if one has lost its port, which can make the wait either succeed or fail."""
-    try:
-        yield
-    except CommandFailed:
-        local.check_listeners(*nodes)
-        raise
-    local.check_listeners(*nodes)
+def _unchangeable(what: str, option: str) -> WrongUsage:
+    next_step = f"omit {option}, or start another cluster elsewhere with --data DIR"
+    return WrongUsage(what, state="nothing was started", next_step=next_step)
 
 
 async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
-    access = access_to_local(local)
-    with _on_own_ports(local, *local.servers):
-        await wait_healthy(access.routes, timeout_s, dead=lambda: describe_exit(local))
-        for router in local.routers:
-            await wait_for_router(local, router, timeout_s)
-    async with open_client(access) as client:
+    await wait_for_servers(local, timeout_s)
+    async with open_client(access_to_local(local)) as client:
         await _write_context(local, client)
         return await deploy_examples(client)
 
@@ -232,6 +310,10 @@ def _pages(local: LocalCluster, node: LocalNode) -> str:
     return node.url if local.secure else node.url and f"http://{node.address}"
 
 
+def _region(local: LocalCluster, server: LocalNode) -> str:
+    return region_of(topology_of(local.network.regions), server.node_id)
+
+
 def _describe_cluster(local: LocalCluster) -> dict[str, Any]:
     return {
         "folder": str(local.folder),
@@ -240,6 +322,7 @@ def _describe_cluster(local: LocalCluster) -> dict[str, Any]:
                 "node_id": node.node_id,
                 "number": node.number,
                 "address": node.address,
+                "region": _region(local, node) or None,
                 "http": _pages(local, node),
                 "state": local.state(node),
                 "pid": node.pid if local.process(node) else None,
@@ -256,10 +339,12 @@ def _describe_cluster(local: LocalCluster) -> dict[str, Any]:
 
 
 def _print_nodes(local: LocalCluster, deployed: list[str], page: str) -> None:
-    grid = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
+    has_regions = bool(local.network.regions)
+    grid = table("node", *(("region",) if has_regions else ()), "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.servers:
         http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
-        grid.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
+        region = (_region(local, node),) if has_regions else ()
+        grid.add(node.node_id, *region, node.address, *http, node.pid, _short(local.log_path(node)))
     out.print(grid)
 
     elsewhere = f"export MOOT_CLUSTER={quoted(str(_short(local.folder)))} lets commands find it"
@@ -272,7 +357,7 @@ def _print_nodes(local: LocalCluster, deployed: list[str], page: str) -> None:
     if is_project(Path()):
         say(with_selection("project  moot deploy"), hint="builds and deploys this directory")
     suggest("try      moot doc create text/notes; moot doc watch text/notes", "dim")
-    suggest("         moot kill n1; moot status", "dim")
+    suggest(f"         {'moot cut a' if has_regions else 'moot kill n1'}; moot status", "dim")
     url = next((_pages(local, node) for node in local.nodes if node.url and not local.secure), "")
     say(f"         {url}/visitors/lobby/?as=ann@acme\n" if url else "", "dim")
 
@@ -320,7 +405,7 @@ async def _pause(stop: asyncio.Event) -> None:
 def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
     """Stop all nodes of the local cluster.
 
-    Data is kept for the next `moot up`.
+    Data and regions are kept for the next `moot up`. Cuts are not.
 
     Exit codes: 0 all nodes stopped gracefully, or none was running. 1 a node had to be killed, which loses no data. 2 no local
     cluster.
@@ -328,118 +413,11 @@ def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
     Example: moot down
     """
     local = LocalCluster.open(folder)
-    stop_supervisor(local)
-    running = [node.node_id for node in local.servers if local.process(node)]
-    polite = local.stop_all()
+    running = [node.node_id for node in local.running]
+    polite = _stop(local)
     if_json({"stopped": running, "killed": not polite})
     if not running:
         say("no node was running")
     else:
         out.print(f"stopped {', '.join(running)}" + ("" if polite else "; one had to be killed, which loses nothing"))
     return Exit.DONE if polite else Exit.NO
-
-
-@command
-def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
-    """Kill a node (SIGKILL) to simulate a crash.
-
-    Exit codes: 0 killed. 1 it was not running. 2 no such node.
-
-    Example: moot kill n1; moot status; moot restart n1
-    """
-    local = LocalCluster.open(folder)
-    node = local.find(name)
-    return _report(local, node, "killed", local.kill(node), f"`{moot('restart', node.node_id)}` brings it back")
-
-
-@command
-def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
-    """Pause a node (SIGSTOP) to simulate a hang: its connections stay open, but it does not respond.
-
-    `moot restart` resumes the node.
-
-    Exit codes: 0 paused. 1 it was not running. 2 no such node.
-
-    Example: moot pause n2; moot status; moot restart n2
-    """
-    local = LocalCluster.open(folder)
-    node = local.find(name)
-    return _report(local, node, "paused", local.pause(node), f"`{moot('restart', node.node_id)}` resumes it")
-
-
-def _report(local: LocalCluster, node: LocalNode, action: str, done: bool, hint: str) -> Exit:
-    if_json({"node_id": node.node_id, action: done, "state": local.state(node)})
-    if done:
-        say(f"{node.node_id} {action}", hint=hint)
-    else:
-        say(f"{node.node_id} was not running")
-    return Exit.DONE if done else Exit.NO
-
-
-@command
-def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Timeout = HEALTHY_TIMEOUT_S) -> None:
-    """Restart a running node, start a stopped node, or resume a paused node.
-
-    The command returns when the other nodes consider the node alive.
-
-    Exit codes: 0 the node rejoined. 1 timed out. 2 no such node. 3 another program uses its port. 6 the node exited again; see
-    its log.
-
-    Example: moot restart n1
-    """
-    local = LocalCluster.open(folder)
-    node = local.find(name)
-    before = local.state(node)
-
-    began = time.monotonic()
-    if before == "paused":
-        local.resume(node)
-    else:
-        require_supported_python()  # check before stopping the node
-        local.stop(node)
-        local.start(node)
-    try:
-        with _on_own_ports(local, node):
-            run((wait_for_router if node.is_router else _back)(local, node, timeout))
-    finally:
-        resume_supervisor(local)
-
-    took_ms = (time.monotonic() - began) * 1000
-    if_json({"node_id": node.node_id, "before": before, "state": local.state(node), "took_ms": round(took_ms)})
-    say(f"{node.node_id} is back after {took_ms / 1000:.1f} s (it was {before})")
-
-
-async def _back(local: LocalCluster, node: LocalNode, timeout_s: float) -> None:
-    """Wait until all running nodes consider this node alive."""
-    deadline = time.monotonic() + timeout_s
-    access = access_to_local(local)
-    others = [access.at(each.address) for each in local.nodes if local.state(each) == "running"]
-
-    while True:
-        if local.process(node) is None:
-            raise CommandFailed(
-                describe_exit(local) or f"{node.node_id} exited",
-                state="the other nodes are still running",
-                next_step=f"read {local.log_path(node)}",
-                code=Exit.OPERATOR,
-                reason="NODE_EXITED",
-            )
-
-        seen = 0
-        for address in others:
-            try:
-                listed = await ask_one(address, "ListNodes")
-            except ClusterError:
-                break
-            seen += any(each.node_id == node.node_id and each.state == admin_pb2.NODE_STATE_ALIVE for each in listed.nodes)
-        if seen == len(others):
-            return
-
-        if time.monotonic() >= deadline:
-            raise CommandFailed(
-                f"{node.node_id} has not rejoined the cluster after {timeout_s:.0f} s",
-                state="its process is running",
-                next_step=f"moot status; read {local.log_path(node)}",
-                reason="NOT_HEALTHY",
-            )
-        await asyncio.sleep(0.1)

@@ -2,8 +2,7 @@
 
 Nodes that exited for any other reason stay down, so that `moot kill` keeps its effect.
 
-`moot up` supervises the nodes itself. `moot up --detach` starts a separate process, whose stdin is the locked file
-FOLDER/supervisor. The lock allows one supervisor per cluster. The supervisor exits when the file is deleted or no node is
+`moot up` supervises the nodes itself. `moot up --detach` starts a process in the `background`, which also exits when no node is
 running.
 """
 
@@ -11,27 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
-import os
-import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from cluster.foundation.private_directories import private
+from cluster.cli.local.background import is_wanted, start_in_background, stop_in_background
 from cluster.node.watchdogs.last_resort import WATCHDOG_EXIT_CODE
 from cluster.node.watchdogs.poison import STACK_FILE
 from cluster.node.watchdogs.runaway_guard import STUCK_SIGNAL
-from cluster.tools.local.local_cluster import (
-    SUPERVISOR_FILE,
-    AddressTaken,
-    LocalCluster,
-    LocalNode,
-    NoCluster,
-    environment_of_children,
-)
+from cluster.tools.local.local_cluster import SUPERVISOR_FILE, AddressTaken, LocalCluster, LocalNode, NoCluster
 
 LOOK_S: Final = 0.25
 
@@ -77,17 +66,7 @@ async def supervise_nodes(local: LocalCluster, restarted: Callable[[LocalNode], 
 
 def start_supervisor(local: LocalCluster) -> None:
     """Start a detached supervisor process, unless one is already running."""
-    with open(local.folder / SUPERVISOR_FILE, "ab", opener=private) as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            return
-        command = [sys.executable, "-P", "-m", "cluster.cli.local.supervisor", str(local.folder)]
-        nowhere = subprocess.DEVNULL
-        process = subprocess.Popen(
-            command, cwd="/", env=environment_of_children(), stdin=lock, stdout=nowhere, stderr=nowhere, start_new_session=True
-        )
-    process.returncode = 0  # suppress Popen's warning: the process is meant to outlive this object
+    start_in_background("cluster.cli.local.supervisor", local.folder / SUPERVISOR_FILE)
 
 
 def resume_supervisor(local: LocalCluster) -> None:
@@ -98,17 +77,14 @@ def resume_supervisor(local: LocalCluster) -> None:
 
 def stop_supervisor(local: LocalCluster) -> None:
     """Stop the supervisor, and wait until it can no longer start a node."""
-    path = local.folder / SUPERVISOR_FILE
-    with contextlib.suppress(FileNotFoundError), open(path, "r+b") as lock:
-        path.unlink()
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    stop_in_background(local.folder / SUPERVISOR_FILE)
     local.refresh()
 
 
 def _supervise_detached(folder: Path) -> None:
     with contextlib.suppress(NoCluster):
         local = LocalCluster.open(folder)
-        while os.fstat(sys.stdin.fileno()).st_nlink:
+        while is_wanted():
             restart_stuck(local)
             if not any(local.process(node) or was_stuck(local, node) for node in local.nodes):
                 return

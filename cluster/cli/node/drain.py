@@ -29,7 +29,9 @@ ASK_TIMEOUT_S: Final = 30.0
 NodeName = Annotated[str, typer.Argument(help="Node name, as shown by `moot nodes`.", metavar="NODE")]
 
 
-async def _ask(addresses: list[NodeRoute], subject: NodeTarget, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
+async def ask_standing(
+    addresses: list[NodeRoute], subject: NodeTarget, standing: int, *, dry_run: bool = False
+) -> dict[str, Any]:
     """Change a node's membership state (`standing`), and return the result as a --json row."""
     looks = dry_run or standing == admin_pb2.NODE_STANDING_UNSPECIFIED
     fields = {**subject.fields, "standing": standing, "dry_run": dry_run}
@@ -73,7 +75,9 @@ async def ask_until_answered(addresses: list[NodeRoute], method: str, *, looks: 
 
 async def _others_first(addresses: list[NodeRoute], subject: NodeTarget) -> list[NodeRoute]:
     """Return the reachable nodes with the subject's last: they exit once removed, so only the others can confirm that."""
-    own = (await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["nodes"] if subject.is_host else [subject.name]
+    own = [subject.name]
+    if subject.is_host:
+        own = (await ask_standing(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["nodes"]
     try:
         answers = await first_answers([*(await gateways(addresses)).values()])
     except ClusterError:
@@ -134,7 +138,7 @@ async def until_left(addresses: list[NodeRoute], subject: NodeTarget, key: str, 
     deadline = time.monotonic() + timeout_s
     last_text = ""
     while True:
-        row = await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED)
+        row = await ask_standing(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED)
         left = row[key]
         if row["standing"] == "removed" or (key == "shards_led" and not left):
             return {**row, "done": True}
@@ -176,14 +180,14 @@ def drain(
     addresses = cluster.routes
     subject = NodeTarget(node, host)
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
-    if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
+    if undo and run(ask_standing(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
             f"cannot undo the drain of {subject}: a decommission is in progress",
             next_step=f"to keep it: {moot('node decommission', subject.name, host=subject.is_host, cancel=True)}",
             reason="DECOMMISSIONING",
         )
 
-    row = run(_ask(addresses, subject, wanted))
+    row = run(ask_standing(addresses, subject, wanted))
     if row["blockers"]:
         return report_refusal(subject, row, "be drained")
     if not undo:
@@ -234,7 +238,7 @@ def decommission(
     waits = not (dry_run or status or cancel)
     others = run(_others_first(addresses, subject)) if waits else addresses
     # the node that applies the change is polled first, so polls reflect it
-    row = run(_ask(others, subject, wanted, dry_run=dry_run))
+    row = run(ask_standing(others, subject, wanted, dry_run=dry_run))
     if row["blockers"]:
         return report_refusal(subject, row, "leave")
     if waits:

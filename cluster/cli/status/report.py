@@ -110,10 +110,12 @@ def _render_if_known(figure: Any, render: Any) -> Any:
 
 
 def _condition(row: dict[str, Any]) -> Any:
-    """Return a node's state in one word. The known state of a local process overrides the view of other nodes."""
+    """Return a node's state in brief. The known state of a local process overrides the view of other nodes."""
     process = row.get("process")
     if process is not None and process != "running":
         return state(process)
+    if row.get("cut"):
+        return state("cut off")
     if row["state"] == "alive" and row["standing"] not in ("active", "unspecified"):
         return state(row["standing"])
     return state(row["state"])

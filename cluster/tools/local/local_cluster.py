@@ -5,7 +5,8 @@
     FOLDER/moot.secrets       the shared secrets of a secure cluster
     FOLDER/context.toml       the context file for applications, see `cluster.client.context_file`
     FOLDER/supervisor         exists while stuck nodes are restarted automatically, see `cluster.cli.local.supervisor`
-    FOLDER/relay, relay.log   the lock and the log of the relay between the nodes, see `cluster.cli.local.relay`
+    FOLDER/relay              exists while the nodes are behind a relay, see `cluster.cli.local.relay`
+    FOLDER/*.log              the logs of those two processes
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
@@ -60,7 +61,7 @@ SUPERVISOR_FILE: Final = "supervisor"
 RELAY_FILE: Final = "relay"
 NAMES: Final = (
     *("cluster.json", NETWORK_FILE, "moot.secrets", "context.toml", "node-*", "router-*", "*.draft"),
-    *("lock", SUPERVISOR_FILE, RELAY_FILE, f"{RELAY_FILE}.log"),
+    *("lock", SUPERVISOR_FILE, f"{SUPERVISOR_FILE}.log", RELAY_FILE, f"{RELAY_FILE}.log"),
 )
 """The names of all entries in the cluster's directory."""
 PORTS_PER_NODE: Final = 3

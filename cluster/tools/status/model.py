@@ -146,6 +146,15 @@ class ClusterModel:
         return [(zone, there) for zone, there in zones.items() if zone and absent.issuperset(there)]
 
     @property
+    def cuts(self) -> dict[str, list[NodeId]]:
+        """The nodes and regions of a local cluster that are cut off, each with its nodes."""
+        cuts: dict[str, list[NodeId]] = {}
+        for node, row in self.nodes.items():
+            if row.get("cut"):
+                cuts.setdefault(row["cut"], []).append(node)
+        return cuts
+
+    @property
     def absent(self) -> frozenset[NodeId]:
         """The nodes that are down or silent. A blocked link explains silence, because it also carries status requests."""
         return self.down | self.silent.difference(*[link.values() for link in self.blocked_links])

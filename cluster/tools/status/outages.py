@@ -27,7 +27,7 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     halted = {row["shard"] for row in model.data["halted"]}
     yield from _map_conflicts(model)
     yield from _missing_directories(model)
-    causes = [*_setting_mismatches(model), *_blocked_links(model.blocked_links), *_nodes_down(model)]
+    causes = [*_cuts(model), *_setting_mismatches(model), *_blocked_links(model.blocked_links), *_nodes_down(model)]
     yield from _mark_consequences(causes, [*_quorum(model), *_leaderless(model, model.leaderless - halted)])
     yield from _full_disks(model)
     yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
@@ -47,12 +47,19 @@ def _error(about: str, text: str, next_step: str = "") -> Finding:
 # -- nodes -----------------------------------------------------------------------------------------------------------
 
 
+def _cuts(model: ClusterModel) -> Iterator[Finding]:
+    """Report what `moot cut` has cut off, even before the other nodes notice."""
+    for name, nodes in model.cuts.items():
+        what = name if nodes == [name] else f"region {name} ({', '.join(nodes)})"
+        yield _error("cut", f"{what} is cut off from the other nodes", moot("heal", name))
+
+
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
     """Report the nodes that are down or silent. A zone or host whose nodes are all down for no known reason is one finding."""
     absent = model.absent
-    remaining = set(model.nodes)
+    remaining = {node for node, row in model.nodes.items() if not row.get("cut") or row["process"] != "running"}
     for zone, nodes in model.lost_zones:
-        if not any(_explain_absence(model, node) for node in nodes):
+        if remaining.issuperset(nodes) and not any(_explain_absence(model, node) for node in nodes):
             yield _report_lost_zone(model, zone, nodes)
             remaining.difference_update(nodes)
     for host, nodes in model.hosts(remaining):

@@ -47,5 +47,5 @@ def test_a_new_cluster_has_one_shard_per_node_by_default(
     tmp_path: Path, nodes: int | None, shards: int | None, expected: int
 ) -> None:
     _open_or_create(tmp_path, nodes, shards, secure=False, near=0)
-    reopened = _open_or_create(tmp_path, None, None, secure=False, near=0)
+    reopened, _ = _open_or_create(tmp_path, None, None, secure=False, near=0)
     assert reopened._registry.shards == expected

@@ -1,15 +1,17 @@
 """Tests what `moot up --detach` and `moot kill` do and report. The nodes are replaced by records of their processes."""
 
+import socket
 from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from cluster.cli.local import commands
+from cluster.cli.local import commands, waiting
 from cluster.client.context_file import Context
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.tools.local.local_cluster import AddressTaken, LocalCluster
+from cluster.tools.local.ports import HOST, choose_ports
 from tests.cli.printed_rows import rows_in
 from tests.cli.terminal import called
 
@@ -37,7 +39,8 @@ def machine(monkeypatch):
     monkeypatch.setattr(LocalCluster, "check_ports", Mock())
     monkeypatch.setattr(commands, "reserve_preferred", lambda base: nullcontext(0))
     monkeypatch.setattr(commands, "start_supervisor", Mock())
-    monkeypatch.setattr(commands, "wait_healthy", machine.wait)
+    monkeypatch.setattr(waiting, "wait_healthy", machine.wait)
+    monkeypatch.setattr(commands, "resize", AsyncMock(return_value=[]))
     monkeypatch.setattr(commands, "open_client", lambda access: nullcontext(SimpleNamespace(admin=admin)))
     monkeypatch.setattr(commands, "deploy_examples", AsyncMock(return_value=["text"]))
     return machine
@@ -74,3 +77,31 @@ def test_kill_reports_whether_the_node_was_running(machine, tmp_path):
     assert called("kill", "n1", cwd=tmp_path).out.startswith("n1 killed")
     again = called("kill", "n1", "--json", cwd=tmp_path)
     assert (again.code, again.json) == (Exit.NO, {"node_id": "n1", "killed": False, "state": "stopped"})
+
+
+def test_the_ports_of_all_servers_follow_the_chosen_one(machine, tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.tools.local.ports.is_free", lambda *_: True)
+    monkeypatch.setattr("cluster.tools.local.local_cluster.is_free", lambda *_: True)
+    assert up(tmp_path, "--port", "9100").code == up(tmp_path, "--port", "9100").code == Exit.DONE
+    local = LocalCluster.open(tmp_path / ".moot")
+    local.scale_routers(1)
+    local.add()
+    assert [(each.client_port, each.http_port) for each in local.servers] == [(9100, 9103), (9120, 9123), (9110, 9113)]
+
+
+def test_a_chosen_port_that_is_in_use_creates_nothing(machine, tmp_path):
+    ((port,),) = choose_ports(1, 1)
+    with socket.create_server((HOST, port)):
+        done = up(tmp_path, "--port", str(port))
+    assert (done.code, f"{port} is in use" in done.err) == (Exit.UNREACHABLE, True)
+    assert not (tmp_path / ".moot").exists()
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "why"),
+    [("--port", "9100", "ports cannot change"), ("--regions", "50", "without regions"), ("--regions", "1,2", "has 2 numbers")],
+)
+def test_an_option_that_cannot_apply_starts_nothing(machine, tmp_path, option, value, why):
+    LocalCluster.create(tmp_path / ".moot", 1)
+    done = up(tmp_path, option, value)
+    assert (done.code, why in done.err, machine.running) == (Exit.USAGE, True, set())

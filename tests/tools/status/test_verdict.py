@@ -99,6 +99,16 @@ def test_a_lost_host_is_one_cause_and_is_removed_as_a_whole():
     assert found[0]["next"].endswith("lost: moot node decommission --host c")
 
 
+@pytest.mark.parametrize("fault", ["", "dead"])
+def test_a_cut_is_the_only_cause_even_before_the_other_nodes_notice(fault):
+    data = status_of(["", "", fault, fault], "abcd")
+    for row in data["nodes"][2:]:
+        row |= {"process": "running", "cut": "z", "labels": {"zone": "z"}}
+    errors = [each for each in diagnose(data, 0, whole=not fault)["findings"] if each["severity"] == "error"]
+    causes = [(each["text"], each["next"]) for each in errors if not each["consequence"]]
+    assert causes == [("region z (n3, n4) is cut off from the other nodes", "moot heal z")]
+
+
 def causes_in_zones(faults, hosts, zones):
     data = status_of(faults, hosts)
     for row, zone in zip(data["nodes"], zones, strict=True):

@@ -66,6 +66,7 @@ export function addSamples(more) {
 // The state of a local process is certain; what other nodes believe comes second.
 function condition(node) {
   if (node.process && node.process !== "running") return node.process;
+  if (node.cut) return "cut off";
   return node.state === "alive" && !["active", "unspecified"].includes(node.standing) ? node.standing : node.state;
 }
 

@@ -87,7 +87,7 @@ export function put(place, shape, build) {
 }
 
 const WORDS = {
-  bad: ["dead", "stopped", "no majority", "no leader", "halted", "lags", "error", "left", "unreachable", "refused"],
+  bad: ["dead", "stopped", "cut off", "no majority", "no leader", "halted", "lags", "error", "left", "unreachable", "refused"],
   warn: ["suspect", "paused", "starting", "replaying", "draining", "decommissioning", "lacks a replica", "warning", "degraded", "unknown"],
   note: ["changes", "note"],
 };
