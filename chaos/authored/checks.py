@@ -62,18 +62,20 @@ def made(declaration: Declaration) -> Chaos[Any]:
         return declaration.cls()
 
 
-def check(test: Chaos[Any], checks: Sequence[Callable[..., None]], *given: Any) -> None:
+def check(test: Chaos[Any], checks: Sequence[Callable[..., object]], *given: Any) -> None:
     """Run checks of a test. Raises Violation for the first one that fails."""
     for each in checks:
         if test._moot_checked is not None:
             test._moot_checked(each.__name__)
         try:
             with repeatable(lambda name=each.__name__: name):  # type: ignore[misc]
-                each(test, *given)
+                result = each(test, *given)
         except Violation:
             raise
         except Exception as error:
             raise blamed(each.__name__, error) from error
+        if result is False:  # `return` in place of `assert`
+            raise Violation(each.__name__, "it returned False")
 
 
 class WorkerResponse(NamedTuple):

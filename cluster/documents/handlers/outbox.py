@@ -99,6 +99,14 @@ class DeliveryResult(Struct, frozen=True):
         """Whether the message was cancelled or timed out before it ran."""
         return self.code == Code.REJECTED and canonical_json.decode(bytes(self.answer)) == TAKEN_BACK
 
+    @property
+    def reason(self) -> str:
+        """Why the message failed. Only valid if it did."""
+        answer = canonical_json.decode(bytes(self.answer)) or {}
+        if answer == TAKEN_BACK:
+            return "it timed out"
+        return _UNDONE[self.code] + "".join(f": {value}" for value in answer.values())
+
 
 OVERSIZED: Final = b"[" * (canonical_json.SMALL_BYTES // 2) + b"]" * (canonical_json.SMALL_BYTES // 2)
 """The arguments that a leader logs in place of those that defaults would make too large.
@@ -318,10 +326,7 @@ def dead_letter(outcome: Outcome, to: str, channel: str, conclusion: DeliveryRes
     Used for results that have no handler or that indicate a fault.
     """
     if conclusion.code != Code.OK and channel:
-        answer = canonical_json.decode(bytes(conclusion.answer)) or {}
-        why = _UNDONE[conclusion.code] + "".join(f": {value}" for value in answer.values())
-        if answer == TAKEN_BACK:
-            why = "it timed out"
+        why = conclusion.reason
         outcome.error = "\n".join(filter(None, [outcome.error, f"NotDelivered: {channel} to {to}: {why}"]))
         outcome.error_id = error_id_of(invocation)
     return outcome
