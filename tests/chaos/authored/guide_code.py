@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
+
+from tests.project.code_blocks import blocks
 
 GUIDE = Path(__file__).parents[3] / "docs" / "authoring" / "chaos.md"
 
-
-def printed() -> list[str]:
-    """The test files of the page: a card game and an auction."""
-    return re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), flags=re.MULTILINE | re.DOTALL)
+BANK, TRANSFERS, SALE = blocks(GUIDE, "python")
+"""The class of the accounts, the test of their transfers, and the test of an auction."""

@@ -22,7 +22,7 @@ from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.errors import InvalidRequest
 from cluster.tools.local.connections import access_to_local
-from tests.chaos.authored.guide_code import printed
+from tests.chaos.authored.guide_code import BANK, SALE, TRANSFERS
 from tests.chaos.live.authored.lobby import Lobby
 from tests.chaos.live.authored.shoppers import Vouchers
 from tests.cli.terminal import called, environment, moot, until
@@ -107,9 +107,10 @@ async def test_an_existing_cluster_gets_only_faults_that_its_operators_allow(tmp
         assert "NODE_FAULT" not in logs[2]
 
 
-def prepared(folder: Path) -> dict[str, str]:
+def prepared(folder: Path, test: str = SALE) -> dict[str, str]:
     """Put a test of the guide into a folder. Returns the variables with which all temporary files are there, too."""
-    (folder / "test_it.py").write_text(sample(printed(), 1)[0])
+    (folder / "bank.py").write_text(BANK)
+    (folder / "test_it.py").write_text(test)
     (folder / "temporary").mkdir()
     return {"TMPDIR": str(folder / "temporary")}
 
@@ -127,7 +128,7 @@ def left_in(folder: Path) -> list[psutil.Process]:
 
 
 def test_a_test_of_the_guide_runs_as_printed(tmp_path: Path) -> None:
-    variables = prepared(tmp_path)
+    variables = prepared(tmp_path, sample([TRANSFERS, SALE], 1)[0])
     command = ("chaos", "live", "test_it.py", "--seconds", "1", "--json", "--report", "run.html")
     done = moot(*command, cwd=tmp_path, **variables)
     assert done.code == 0, done.out + done.err
