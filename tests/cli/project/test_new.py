@@ -51,11 +51,31 @@ def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path
     if lang in GUESTS:
         pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
     project = made(tmp_path, "my_thing", template, lang)
-    assert " passed" in finished(project, "-m", "pytest", "-p", "cluster.pytest_plugin")
+    assert " passed" in finished(project, "-m", "pytest", "-p", "cluster.pytest_plugin", "--chaos-seeds", "1")
     program = BundleLoader().load(from_path(project).encode())
     assert program.schema()["document"] == "MyThing"
     written = "".join(path.read_text() for path in project.rglob("*") if path.suffix in WRITTEN)
     assert "emplate" not in written.replace("TemplateLiteral", "")  # a kind of syntax node, in moot-client
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("right", "wrong", "check"),
+    [
+        ("if not self.may_edit(ctx.sender):", "if True:", "every_note_has_one_owner"),
+        ("return who in self.members or", "return who.authority != '' or", "rule only_members_read"),
+        ("if due is None or due < ctx.now:", "if not self.words:", "every_edit_is_indexed"),
+    ],
+)
+def test_the_chaos_test_of_the_notes_finds_a_planted_bug(tmp_path: Path, right: str, wrong: str, check: str) -> None:
+    project = made(tmp_path, "my_thing", Template.NOTES)
+    document = project / "my_thing" / "__init__.py"
+    document.write_text(document.read_text().replace(right, wrong))
+    (test,) = set(re.findall(r"^moot chaos \w+ (\S+)", (project / "README.md").read_text(), re.MULTILINE))
+
+    done = moot("chaos", "sim", test, "--seeds", "2", "--jobs", "1", "--json", cwd=project)
+
+    assert {failure["check"] for failure in done.json["failures"]} == {check}
 
 
 @pytest.mark.parametrize(
