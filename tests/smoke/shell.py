@@ -11,6 +11,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -143,6 +144,31 @@ class Shell:
                 process.kill()
         until(self.processes, lambda left: not left)
         shutil.rmtree(self._home)
+
+
+class WheelShell(Shell):
+    """A shell without Moot. It has the other packages of this environment, so pip needs no index."""
+
+    def __init__(self, home: Path, **variables: str) -> None:
+        packages = home / "packages"
+        packages.mkdir()
+        for package in Path(sysconfig.get_path("purelib")).iterdir():
+            if "moot" not in package.name:
+                (packages / package.name).symlink_to(package)
+        pip = {
+            "PIP_NO_INDEX": "1",
+            "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts this variable
+            "PIP_COMPILE": "0",
+        }
+        super().__init__(home, PYTHONPATH=str(packages), PYTHONDONTWRITEBYTECODE="", **pip, **variables)
+
+    def install(self) -> None:
+        """Build and install the wheel as the quickstart does, and leave no way to the checkout."""
+        checkout = self.directory / "moot"
+        checkout.symlink_to(ROOT)
+        self.paste(snippet(ROOT / "docs" / "quickstart.md", "pip wheel"))
+        checkout.unlink()
+        assert self.paste("python -c 'import moot; print(moot.__file__)'").startswith(str(self.directory / ".venv"))
 
 
 class CloneShell(Shell):

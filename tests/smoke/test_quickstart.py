@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import sysconfig
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,38 +15,23 @@ from tests.cli.terminal import until
 from tests.documents.typescript.project import needs_node
 from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci
-from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell
+from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell, WheelShell
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
 
 PAGE = ROOT / "docs" / "quickstart.md"
-INSTALL, CREATE, RUN, DEPLOY, SEND, WHERE, KILL, RESTART, CLEAN_UP = (
-    block.text for block in blocks(PAGE) if block.language == "sh"
-)
+_, CREATE, RUN, DEPLOY, SEND, WHERE, KILL, RESTART, CLEAN_UP = (block.text for block in blocks(PAGE) if block.language == "sh")
 (CLASS,) = (block.text for block in blocks(PAGE) if block.language == "python")
 (URL,) = re.findall(rf"`(http://{DEFAULT_ADDRESS}/\S+)`", PAGE.read_text())
 NPM = {"npm_config_prefer_offline": "true", "npm_config_ignore_scripts": "true", "npm_config_audit": "false"}
 
 
 @pytest.fixture
-def shell(tmp_path: Path) -> Iterator[Shell]:
-    """A shell without Moot. It has the other packages of this environment, so pip needs no index."""
+def shell(tmp_path: Path) -> Iterator[WheelShell]:
     if CHROMIUM is None:
         skip_outside_ci("Chromium is not installed")
-    packages = tmp_path / "packages"
-    packages.mkdir()
-    for package in Path(sysconfig.get_path("purelib")).iterdir():
-        if "moot" not in package.name:
-            (packages / package.name).symlink_to(package)
-    variables = {
-        "PYTHONPATH": str(packages),
-        "PYTHONDONTWRITEBYTECODE": "",
-        "PIP_NO_INDEX": "1",
-        "PIP_NO_BUILD_ISOLATION": "0",  # pip inverts this variable
-        "PIP_COMPILE": "0",
-    }
-    with closing(Shell(tmp_path, **variables, **NPM)) as shell:
+    with closing(WheelShell(tmp_path, **NPM)) as shell:
         yield shell
 
 
@@ -76,12 +60,8 @@ def kill_and_write(shell: Shell, node: str) -> None:
     assert json.loads(printed[printed.index("{") :]) == {"notes": ["tea", "milk"]}
 
 
-async def test_every_step_works_from_a_wheel_outside_the_checkout(shell: Shell, tmp_path: Path) -> None:
-    checkout = shell.directory / "moot"
-    checkout.symlink_to(ROOT)
-    shell.paste(INSTALL)
-    checkout.unlink()
-    assert shell.paste("python -c 'import moot; print(moot.__file__)'").startswith(str(shell.directory / ".venv"))
+async def test_every_step_works_from_a_wheel_outside_the_checkout(shell: WheelShell, tmp_path: Path) -> None:
+    shell.install()
 
     shell.paste(CREATE)
     assert CLASS in (shell.directory / "shopping/__init__.py").read_text()

@@ -9,7 +9,7 @@ from cluster.foundation.command_errors import Exit
 from cluster.tools.local.local_cluster import LocalCluster
 from tests.cli.terminal import called, moot, patience, until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 STARTS_PROCESSES = {"up", "down", "restart", "cut", "heal"}
 
 
@@ -98,7 +98,7 @@ def test_an_interrupted_shrink_is_cancelled_or_completed(typed, tmp_path):
     typed(f"node decommission {holder} --timeout 0", Exit.NO)
     assert len(names("up --detach --nodes 5")) == 5
     assert typed(f"node decommission {holder} --status", Exit.NO)["standing"] == "active"
-    typed("shards freeze --off")
+    typed("shards thaw")
 
     typed(f"node decommission {holder} --timeout 0", Exit.NO)
     local = LocalCluster.open(tmp_path / ".moot")
