@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final, TypeGuard
 
-from cluster.foundation.text_files import MARKS, utf8_of
+from cluster.foundation.text_files import encoding_of, utf8_of
 
 COMPREHENSIONS: Final = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 FUNCTIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
@@ -49,16 +49,14 @@ def utf8_source(content: bytes) -> bytes:
     A file that does not decode is returned as it is, so that the parser reports the error with its location.
     """
     with suppress(UnicodeError, LookupError):
-        if content.startswith(MARKS):
+        if encoding_of(content):
             return _declare_utf8(utf8_of(content))
-        declared = _CODING.match(content)
-        if declared and not _is_utf8(content):
-            return _declare_utf8(content.decode(declared[2].decode()).encode())
+        if declared := _CODING.match(content):
+            try:
+                content.decode()
+            except UnicodeDecodeError:
+                return _declare_utf8(content.decode(declared[2].decode()).encode())
     return content
-
-
-def _is_utf8(content: bytes) -> bool:
-    return content.decode(errors="ignore").encode() == content
 
 
 def _declare_utf8(source: bytes) -> bytes:

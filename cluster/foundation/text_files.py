@@ -13,9 +13,13 @@ import tomllib
 from collections.abc import Callable
 from typing import Any, Final
 
-_UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
-"""The byte order marks that `text_of` recognizes."""
+_MARKS: Final = {
+    codecs.BOM_UTF32_LE: "utf-32",  # it starts with the mark of UTF-16
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+    codecs.BOM_UTF8: "utf-8-sig",
+}
 _LINE_END: Final = re.compile(r"\r\n?")
 _TOML_PLACE: Final = re.compile(r"\(at line (\d+), column (\d+)\)\Z")
 _MISTAKES: Final = {
@@ -37,9 +41,19 @@ class InvalidToml(ValueError):
         self.advice = advice
 
 
-def text_of(data: bytes) -> str:
-    """Decode UTF-8 with an optional BOM, or UTF-16 with a BOM. Raises UnicodeDecodeError."""
-    return data.decode("utf-16" if data.startswith(_UTF_16) else "utf-8-sig")
+def encoding_of(data: bytes) -> str:
+    """Return the encoding that the first four bytes of a file show, or "" for plain UTF-8 and legacy encodings."""
+    for mark, encoding in _MARKS.items():
+        if data.startswith(mark):
+            return encoding
+    if data[:2].count(0) == 1:  # an ASCII character in UTF-16, as iconv writes it without a BOM
+        return "utf-16-le" if data[0] else "utf-16-be"
+    return ""
+
+
+def text_of(data: bytes, errors: str = "strict") -> str:
+    """Decode a text file, as UTF-8 unless it shows another encoding. Raises UnicodeDecodeError."""
+    return data.decode(encoding_of(data) or "utf-8", errors)
 
 
 def utf8_of(data: bytes) -> bytes:
@@ -88,7 +102,7 @@ def cause_without_secrets(error: Exception) -> str:
 def plain_pem(content: bytes | str) -> str:
     """Normalize PEM to what OpenSSL accepts: printable ASCII without indentation or blank lines."""
     if isinstance(content, bytes):
-        content = content.decode("utf-16" if content.startswith(_UTF_16) else "utf-8", "ignore")
+        content = text_of(content, "ignore")
     lines = (re.sub("[^ -~]", "", line).strip() for line in content.replace("\u00a0", " ").splitlines())
     return "".join(f"{line}\n" for line in lines if line)
 

@@ -37,6 +37,7 @@ from cluster.foundation.config import NodeConfig
 from cluster.foundation.durable_files import FULL
 from cluster.foundation.logs import log_event
 from cluster.foundation.private_directories import ONLY_OWNER
+from cluster.foundation.text_files import text_of
 from cluster.node import succession
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.monitoring import queued_output
@@ -145,7 +146,7 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
     if not line:
         if sys.stdin.isatty():
             err.print("Paste what `moot node invite` printed, and press Enter:")
-        line = sys.stdin.buffer.readline().replace(b"\0", b"").decode("ascii", "ignore")  # it may be in UTF-16
+        line = text_of(sys.stdin.buffer.readline(), "ignore")  # in UTF-16, the line ends within a character
     return replace(configuration, invitation=Invitation.parse(line).text)
 
 

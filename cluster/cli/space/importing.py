@@ -33,6 +33,11 @@ def _zone(name: str) -> zoneinfo.ZoneInfo | None:
         raise WrongUsage(f"--zone must be a name such as UTC or Europe/Berlin, not {name!r}", state="nothing changed") from None
 
 
+def _check_choice(flag: str, given: str, allowed: tuple[str, ...], described: str) -> None:
+    if given and given not in allowed:
+        raise WrongUsage(f"{flag} must be {described}, not {given!r}", state="nothing changed")
+
+
 def _parse_mapping(pairs: list[str]) -> dict[str, str]:
     mapped: dict[str, str] = {}
     for pair in pairs:
@@ -64,7 +69,8 @@ def import_(
     zone: Annotated[str, typer.Option("--zone", help="Time zone of times without one, such as UTC or Europe/Berlin.")] = "",
     unix_time: Annotated[str, typer.Option("--unix-time", help="Unit of times that are numbers: s or ms.")] = "",
     null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
-    encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: detected.")] = "",
+    quoting: Annotated[str, typer.Option("--quoting", help="Quotation marks in CSV: csv, or none if they are text.")] = "",
+    encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: UTF-8, else Windows-1252.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
     who: AsPrincipal = "",
     with_alarms: Annotated[bool, typer.Option("--with-alarms", help="Accept that overdue alarms fire at once.")] = False,
@@ -89,13 +95,10 @@ def import_(
     Example: moot space import customers customers.csv --key email --dry-run
     """
     checked_space(name)
-    for flag, given, allowed, described in (
-        ("--decimal", decimal, (".", ","), "a period or a comma"),
-        ("--date-order", date_order, ("dmy", "mdy", "ymd"), "dmy, mdy or ymd"),
-        ("--unix-time", unix_time, ("s", "ms"), "s or ms"),
-    ):
-        if given and given not in allowed:
-            raise WrongUsage(f"{flag} must be {described}, not {given!r}", state="nothing changed")
+    _check_choice("--decimal", decimal, (".", ","), "a period or a comma")
+    _check_choice("--date-order", date_order, ("dmy", "mdy", "ymd"), "dmy, mdy or ymd")
+    _check_choice("--unix-time", unix_time, ("s", "ms"), "s or ms")
+    _check_choice("--quoting", quoting, ("csv", "none"), "csv or none")
     options = RowOptions(
         key=key,
         ignored=tuple(ignore or ()),
@@ -107,6 +110,7 @@ def import_(
         unix_time=unix_time,
         years_from=years_from,
         null=null,
+        quoting=quoting,
         dry_run=dry_run,
     )
     report, listed = printed_report(name)

@@ -27,7 +27,7 @@ from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
 from cluster.foundation.config import ARCHIVE
 from cluster.foundation.durable_files import sync_directory, sync_file
 from cluster.foundation.private_directories import tighten
-from cluster.foundation.text_files import MARKS, json_of
+from cluster.foundation.text_files import encoding_of, json_of
 from cluster.node.archive.directory_store import DirectoryStore, create_file
 from cluster.node.archive.encryption import NO_KEYS, ArchiveKeys
 from cluster.node.archive.endpoint import ENDPOINT_FILE, ENDPOINTS, ArchiveEndpoint, endpoint_of
@@ -439,7 +439,7 @@ def _key_file_mistake(keys: dict[str, str]) -> str:
         json_of(content)
     except (OSError, ValueError, RecursionError) as error:
         return f"cannot read the key file {file}: {error}"
-    return f"save the key file {file} as UTF-8 without a byte order mark" if content.startswith(MARKS) else ""
+    return f"save the key file {file} as UTF-8 without a byte order mark" if encoding_of(content) else ""
 
 
 def _keys(url: str) -> dict[str, str]:

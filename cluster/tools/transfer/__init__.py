@@ -10,7 +10,7 @@ settings.py        exports the settings of a space, and applies them again
 restoring.py       writes whole states into documents, for forks and restores
 overdue_alarms.py  runs the overdue alarms of a state before it is restored
 batches.py         sends documents to the cluster in batches
-text_input.py      detects the encoding of an input file
+text_input.py      opens an input file as text
 rows.py            the rows of a user's own data, and the matching of their columns
 csv_rows.py        reads those rows from CSV
 json_rows.py       reads those rows from JSON

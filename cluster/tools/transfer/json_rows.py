@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from itertools import chain
 from typing import Any, Final, TextIO
@@ -113,15 +113,30 @@ def _records(text: TextIO) -> Iterator[Row]:
 
 
 def _has_records(text: TextIO, key: str) -> bool:
-    """Whether a file is a single object that cannot be a row: it has no key column, and all its members are objects."""
+    """Whether a file is a single object that cannot be a row: it has no key column, and all its members are objects.
+
+    Raises WrongUsage if such an object wraps an array of rows instead, like the response of a typical API.
+    """
     scanner = _Scanner(text)
-    with suppress(WrongUsage):
+    has_only_objects = True
+    arrays = []
+    try:
         for _ in scanner.items("{", "}"):
-            if fold_name(scanner.name()) in (fold_name(key), NESTED) or scanner.peek() != "{":
+            name = scanner.name()
+            if fold_name(name) in (fold_name(key), NESTED):
                 return False
-            scanner.value()
-        return True
-    return False
+            source = scanner.value()
+            has_only_objects &= source.startswith("{")
+            if re.match(r"\[\s*\{", source):
+                arrays.append(name)
+    except WrongUsage:
+        return False
+    if arrays:
+        raise bad_input(
+            f"the file is one object without the key {key!r}, and its rows seem to be in the member {arrays[0]!r}",
+            f"import only that array, which `jq {shlex.quote(f'.[{json.dumps(arrays[0])}]')}` extracts",
+        )
+    return has_only_objects
 
 
 class _Scanner:

@@ -53,8 +53,8 @@ def structure(text: str) -> Any:
 def unwrap_scalar(value: dict[str, Any]) -> Any:
     """Return the scalar in a Firestore timestamp or in MongoDB's Extended JSON. Other objects are returned unchanged."""
     match {name.removeprefix("_"): each for name, each in value.items()}:
-        case {"seconds": int(seconds), "nanoseconds": int(nanoseconds)}:
-            return unix_time(seconds + Decimal(nanoseconds).scaleb(-9), "s")
+        case {"seconds": int(seconds), "nanoseconds": int(nanoseconds), **rest} if rest.keys() <= {"type"}:
+            return unix_time(seconds + Decimal(nanoseconds).scaleb(-9), "s")  # the web SDK adds `type`
     if not any(name.startswith("$") for name in value):
         return value
     import bson  # slow to import

@@ -1,4 +1,4 @@
-"""Reads numbers as spreadsheets display them: with thousands separators, currency symbols and accounting signs."""
+"""Reads numbers as spreadsheets display them: with thousands separators, currencies and accounting signs."""
 
 from __future__ import annotations
 
@@ -17,6 +17,13 @@ _GROUPED: Final = {
     ",": re.compile(r"[+-]?[1-9]\d{0,2}([.'\s])\d{3}(?:\1\d{3})*(?:,\d*)?"),
 }
 """Numbers with thousands separators, by decimal separator."""
+_LAKHS: Final = re.compile(r"[+-]?[1-9]\d?(?:,\d\d)+,\d{3}(?:\.\d*)?")
+"""The grouping of South Asia, as in 1,23,456.00."""
+_CURRENCY_CODE: Final = re.compile(
+    "AED|ARS|AUD|BRL|CAD|CHF|CLP|CNY|COP|CZK|DKK|EGP|EUR|GBP|HKD|HUF|IDR|ILS|INR|ISK|JPY|KES|"
+    "KRW|MXN|MYR|NGN|NOK|NZD|PHP|PKR|PLN|RON|RUB|SAR|SEK|SGD|THB|TRY|TWD|UAH|USD|VND|ZAR"
+)
+"""The codes of the major currencies. Three other letters may change the amount, as in 5 MIO."""
 _NEGATIVE: Final = re.compile(r"\A(?:\((.+)\)|(.+)-)\Z")
 """Negative numbers as accounting software writes them."""
 _TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | str.maketrans("\u2212\u2019", "-'")
@@ -24,10 +31,11 @@ _TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | str.mak
 
 
 def currency_of(text: str) -> str:
-    """Return the currency symbols in a cell."""
+    """Return the currency symbols and codes in a cell."""
+    codes = "".join(_CURRENCY_CODE.findall(text))
     if text.isascii():
-        return "$" * text.count("$")
-    return "".join(each for each in text if unicodedata.category(each) == "Sc")
+        return codes + "$" * text.count("$")
+    return codes + "".join(each for each in text if unicodedata.category(each) == "Sc")
 
 
 def may_be_rounded(text: str) -> bool:
@@ -40,8 +48,9 @@ def number(text: str, separator: Convention, sample: str) -> Decimal:
     if text.isascii() and text.isdecimal():  # it has no separator, and so one reading
         return Decimal(text)
     plain = text.translate(_TO_ASCII)
-    if len(symbol := currency_of(plain)) == 1:
-        before, after = map(str.strip, plain.split(symbol))
+    currency = currency_of(plain)
+    if len(currency) == 1 or _CURRENCY_CODE.fullmatch(currency):
+        before, after = map(str.strip, plain.split(currency))
         if not (re.search(r"\d", before) and re.search(r"\d", after)):
             plain = "0" if before + after == "-" else before + after  # accounting formats show zero as a dash
     plain = _NEGATIVE.sub(r"-\1\2", plain)
@@ -51,6 +60,8 @@ def number(text: str, separator: Convention, sample: str) -> Decimal:
         uniform = re.sub(rf"(?!\{each})[.,'\s]", " ", plain) if separator.given else plain
         if grouped := _GROUPED[each].fullmatch(uniform):
             digits = uniform.replace(grouped[1], "")
+        elif each == "." and _LAKHS.fullmatch(plain):
+            digits = plain.replace(",", "")
         elif separator.given or each == "." or "." not in plain:
             digits = plain
         else:

@@ -34,7 +34,7 @@ from cluster.shard.model.entries import CommandKind
 from cluster.tools.transfer.batches import ImportBatcher, Imported
 from cluster.tools.transfer.calls import Admin, Report, insist
 from cluster.tools.transfer.conventions import Convention, Conventions
-from cluster.tools.transfer.csv_rows import CsvHeader, check_not_escaped, csv_header, csv_rows, has_row_numbers
+from cluster.tools.transfer.csv_rows import CsvHeader, CsvRows, check_not_drawn, check_not_escaped, csv_header, has_row_numbers
 from cluster.tools.transfer.deployments import plan_of, timeline_of
 from cluster.tools.transfer.json_rows import json_layout, json_lines
 from cluster.tools.transfer.literals import unwrap_scalar
@@ -55,7 +55,7 @@ class RowOptions:
     ignored: the columns to skip.
     mapped: the parameter or field of each column whose name does not match one.
     fields: whether to set fields directly even if the class has a constructor.
-    decimal, date_order, zone, unix_time, years_from, null: the file's conventions, as far as the user states them.
+    decimal, date_order, zone, unix_time, years_from, null, quoting: the file's conventions, as far as the user states them.
     """
 
     key: str = KEY
@@ -68,6 +68,7 @@ class RowOptions:
     unix_time: str = ""
     years_from: int | None = None
     null: str | None = None
+    quoting: str = ""
     dry_run: bool = False
 
 
@@ -125,6 +126,7 @@ class _Source:
         self._key = options.key
         self._note = note
         self.header: CsvHeader | None = None
+        self._table: CsvRows | None = None
         self.rows: Callable[[], Iterator[Row]]
         self._count: int | None = None
         """The number of rows, if the file needs no first pass."""
@@ -139,14 +141,16 @@ class _Source:
             if not follows_conventions(target.type for each in classes for target in each.targets.values()):
                 self._count = count
         else:
-            self.header = header = csv_header(text, options.key, {*declared, *mapped})
-            self.rows = partial(csv_rows, text, header)
+            self.header = header = csv_header(text, options.key, {*declared, *mapped}, options.quoting)
+            check_not_drawn(text, header)
+            self._table = CsvRows(text, header, options.quoting)
+            self.rows = self._table.__iter__
             present = header.columns
             if header.line > 1:
                 note(f"the header is on line {header.line}; the lines above it are skipped")
             if options.null is None:
                 check_not_escaped(text, header)
-            if "" not in (options.key, *ignored, *mapped) and has_row_numbers(text, header):
+            if "" not in (options.key, *ignored, *mapped) and has_row_numbers(self._table, header):
                 note("the first column has no name and holds row numbers, so it is skipped")
                 ignored += ("",)
 
@@ -206,6 +210,9 @@ class _Source:
                 for name, value in self._match(row, target).items():
                     with suppress(*INVALID):
                         self._values.convert(row.line, target.targets[name], value)
+        if self._table is not None:
+            self._table.settle(self._note)
+        self._values.note_currencies(self._note)
         self._conventions.settle(self._note, is_header_quoted=self.header is not None and self.header.is_quoted)
         return count
 

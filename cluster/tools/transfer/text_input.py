@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from typing import BinaryIO, Final, TextIO
 
 from cluster.foundation.command_errors import WrongUsage
+from cluster.foundation.text_files import encoding_of
 
 LINE_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 """Enough for the largest document, even if JSON escapes all of its characters."""
@@ -23,13 +24,6 @@ BLOCK_BYTES: Final = 64 * 1024
 
 _UNDECODED: Final = re.compile("[\udc80-\udcff]")
 _DECODED: Final = re.compile("[^\x00-\x7f\udc80-\udcff]")
-_MARKS: Final = {
-    codecs.BOM_UTF32_LE: "utf-32",  # it starts with the mark of UTF-16
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-    codecs.BOM_UTF8: "utf-8-sig",
-}
 _BINARY: Final = (b"PK\x03\x04", b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xd0\xcf\x11\xe0")
 """The signatures of ZIP (including .xlsx), gzip, Zstandard and .xls."""
 
@@ -57,20 +51,14 @@ def rereadable(file: BinaryIO) -> Iterator[BinaryIO]:
 
 
 def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextIO:
-    """Wrap a seekable file for reading. The encoding is detected unless it is given. Raises WrongUsage."""
+    """Wrap a seekable file for reading. An encoding that the file shows wins over the given one. Raises WrongUsage."""
     head = file.read(4)
     if head.startswith(_BINARY):
         raise bad_input("the file is compressed or a spreadsheet workbook", "decompress it, or save it as CSV")
 
-    encoding = next((name for mark, name in _MARKS.items() if head.startswith(mark)), encoding)
-    if not encoding and b"\0" in head[:2]:
-        encoding = "utf-16-le" if head[0] else "utf-16-be"
-    if not encoding and not _is_utf8(file):
-        encoding = "cp1252"
-        note("the file is not UTF-8, so it is read as Windows-1252; use --encoding if that is wrong")
-
+    encoding = encoding_of(head) or encoding or _assumed_encoding(file, note)
     try:
-        text = io.TextIOWrapper(file, encoding or "utf-8", "surrogateescape", newline="")
+        text = io.TextIOWrapper(file, encoding, "surrogateescape", newline="")
     except LookupError:
         raise bad_input(f"unknown encoding {encoding!r}", "for example --encoding cp1250") from None
     for _ in lines_of(text):  # fail before anything is imported
@@ -78,14 +66,27 @@ def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextI
     return text
 
 
-def _is_utf8(file: BinaryIO) -> bool:
-    """Whether at least half of the non-ASCII characters are valid UTF-8. One stray byte must not garble the whole file."""
+def _assumed_encoding(file: BinaryIO, note: Callable[[str], None]) -> str:
+    """Return UTF-8 if the file is valid in it, and otherwise what Excel writes in the West.
+
+    Raises WrongUsage if most of its non-ASCII text is UTF-8, which that would garble.
+    """
     file.seek(0)
-    balance = 0
+    valid = 0
+    invalid = 0
     for block in codecs.iterdecode(iter(lambda: file.read(BLOCK_BYTES), b""), "utf-8", "surrogateescape"):
         if not block.isascii():
-            balance += len(_DECODED.findall(block)) - len(_UNDECODED.findall(block))
-    return balance >= 0
+            valid += len(_DECODED.findall(block))
+            invalid += len(_UNDECODED.findall(block))
+    if not invalid:
+        return "utf-8"
+    if valid >= invalid:
+        raise bad_input(
+            "only a part of the file is valid UTF-8, so it is damaged or has another encoding",
+            "name it, as in --encoding gbk, or use --encoding utf-8 to refuse only the lines with invalid bytes",
+        )
+    note("the file is not UTF-8, so it is read as Windows-1252; use --encoding if that is wrong")
+    return "cp1252"
 
 
 def lines_of(text: TextIO) -> Iterator[str]:

@@ -1,13 +1,17 @@
-"""Reads dates, times and durations as databases and spreadsheets write them."""
+"""Reads dates, times and durations as databases, spreadsheets and programming languages write them.
+
+A value is cut into its time of day, its zone and its date, and each must be read in full. Only the date reaches dateutil, which
+would drop or invert an offset, ignore a weekday, and invent what is missing.
+"""
 
 from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.tools.transfer.conventions import Conventions
 from cluster.tools.transfer.number_formats import PLAIN_NUMBER
@@ -16,15 +20,46 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECONDS: Final = {"s": 1_000_000, "ms": 1_000}
 _CLEARLY_MILLISECONDS: Final = (3 * 10**11, 10**13)
 """The years 1979 to 2286. Other numbers could be seconds, or digits such as 203001311200."""
-_CLOCK: Final = r"((?:T|,?\s+)\d\d?:\d.*)?"
-_NUMERIC: Final = re.compile(r"(\d{4}|\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d?)" + _CLOCK, re.ASCII)
-_NAMED_WITH_SHORT_YEAR: Final = re.compile(r"(\d\d?[-/ ][A-Z]+[-/ ]|[A-Z]+ \d\d?, )(\d\d)" + _CLOCK, re.ASCII)
-_MONTH_NAME: Final = re.compile("JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC")
-_UTC_BEFORE_OFFSET: Final = re.compile(r"(UTC|GMT)(?=[+-])")
+_DIGITS_OF_DATE: Final = re.compile(r"(19|20)\d{6}", re.ASCII)
+_NUMERIC: Final = re.compile(r"(\d{4}|\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d?)", re.ASCII)
+_NAMED_WITH_SHORT_YEAR: Final = re.compile(r"(\d\d?[-/ ][A-Z]+[-/ ]|[A-Z]+ \d\d?, )(\d\d)", re.ASCII)
+_MONTH: Final = re.compile("JAN|FEB|MAR|APR|MAY|JUN|JUL|AUG|SEP|OCT|NOV|DEC")
+_WEEKDAYS: Final = ("MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
+_WEEKDAY: Final = re.compile("|".join(_WEEKDAYS))
+_CLOCK: Final = re.compile(
+    r"""(?:(?<=\d)T|[ ,]|^)(\d\d?)
+    (?:[:H](\d\d?)(?::(\d\d?)(?:[.,](\d+))?)?(?![\d:]|\.\d)|(?=[ ]?[AP]\.?M\b))
+    (?:[ ]?([AP])(?:\.?[ ]?M)?\b)?\.?""",
+    re.ASCII | re.VERBOSE,
+)
+"""The hour, minute, second, fraction and half of the day."""
+_OFFSET: Final = r"[+-](?:\d\d?(?::[0-5]\d){0,2}|\d\d(?:[0-5]\d){1,2})(?![\d:])"
+_ABBREVIATION: Final = rf"(?!{_MONTH.pattern}|{_WEEKDAY.pattern}|BCE)[A-Z]{{3,5}}\b"
+_ZONE: Final = re.compile(
+    rf"""(?:^|[ ])(?:
+        (?:(?P<before>{_ABBREVIATION})[ ]?)?(?P<offset>{_OFFSET}|Z\b)
+        (?:
+            [ ](?P<after>{_ABBREVIATION}|{_OFFSET})(?:[ ]M=[+-]\d+\.\d+)?  # Go, with its monotonic clock
+            |[ ]?\(.+\)$  # JavaScript and email
+            |\[[\w/:+-]+\]$  # Java
+        )?
+        |(?P<alone>{_ABBREVIATION})
+    )""",
+    re.ASCII | re.VERBOSE,
+)
+"""An offset and the names that describe it, or an abbreviation alone."""
+_UTC_NAMES: Final = ("UTC", "GMT")
 _DURATION: Final = re.compile(r"(?:([+-]?\d+) days?,? ?)?(?:([+-]?)(\d+):([0-5]\d):([0-5]\d(?:\.\d+)?))?", re.ASCII)
 
 RawTime = str | int | Decimal | datetime
 """A date or time in a file. Numbers are Unix time."""
+
+
+class _Written(NamedTuple):
+    """What a value states. If it has no offset, `moment` is naive, and the zone may have an abbreviation."""
+
+    moment: datetime
+    abbreviation: str = ""
 
 
 def unix_time(amount: int | Decimal, unit: str) -> datetime:
@@ -37,7 +72,9 @@ def unix_time(amount: int | Decimal, unit: str) -> datetime:
 
 def instant(value: RawTime, conventions: Conventions, sample: str) -> datetime:
     """Read a point in time, and return it in UTC. Raises ValueError or OverflowError."""
-    moment = _as_written(value, conventions, sample)
+    moment, abbreviation = _as_written(value, conventions, sample)
+    if abbreviation:
+        return _by_abbreviation(moment, abbreviation, conventions.zone)
     if moment.tzinfo is None:
         if conventions.zone is None:
             raise ValueError("the time has no time zone; name it, as in --zone UTC or --zone Europe/Berlin")
@@ -48,9 +85,25 @@ def instant(value: RawTime, conventions: Conventions, sample: str) -> datetime:
     return moment.astimezone(UTC)
 
 
+def _by_abbreviation(local: datetime, abbreviation: str, zone: tzinfo | None) -> datetime:
+    """Return the only instant at which the zone shows this time and abbreviation. IST alone is India, Ireland or Israel."""
+    if zone is None:
+        raise ValueError(f"the time zone {abbreviation} is ambiguous; name it, as in --zone Europe/Berlin")
+    candidates = {local.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1)}
+    wanted = f"{local.isoformat()} {abbreviation}"
+    found = []
+    for candidate in candidates:
+        shown = candidate.astimezone(zone)
+        if f"{shown.replace(tzinfo=None).isoformat()} {shown.tzname()}".upper() == wanted:
+            found.append(candidate)
+    if len(found) != 1:
+        raise ValueError(f"{local} {abbreviation} is not one instant in {zone}; use another --zone, or add the UTC offset")
+    return found[0]
+
+
 def day(value: RawTime, conventions: Conventions, sample: str) -> date:
     """Read a date, which may be written as midnight. Raises ValueError or OverflowError."""
-    moment = _as_written(value, conventions, sample)
+    moment = _as_written(value, conventions, sample).moment
     if moment.time() != time() and moment.tzinfo and conventions.zone:
         moment = moment.astimezone(conventions.zone)
     if moment.time() != time():
@@ -67,45 +120,104 @@ def duration(text: str) -> timedelta | None:
     return timedelta(days=int(days)) + (-clock if sign == "-" else clock)
 
 
-def _as_written(value: RawTime, conventions: Conventions, sample: str) -> datetime:
-    """Return the date and time that a value states, with a time zone only if it has one."""
+def _as_written(value: RawTime, conventions: Conventions, sample: str) -> _Written:
     if isinstance(value, datetime):
-        return value
+        return _Written(value)
     if not isinstance(value, str):
-        return _unix(value, conventions.unix_time)
+        return _Written(_unix(value, conventions.unix_time))
 
-    text = value.strip().upper()
-    order = conventions.date_order
-    if re.fullmatch(r"(19|20)\d{6}", text) and not conventions.unix_time:
-        return _parse_date(text)
+    text = " ".join(value.upper().split())
     if PLAIN_NUMBER.fullmatch(text):
-        return _unix(Decimal(text), conventions.unix_time)
+        if _DIGITS_OF_DATE.fullmatch(text) and not conventions.unix_time:
+            return _Written(datetime.fromisoformat(text))
+        return _Written(_unix(Decimal(text), conventions.unix_time))
 
+    clock: time | None = time()
+    offset = None
+    abbreviation = ""
+    if match := _CLOCK.search(text):
+        clock = _time_of_day(*match.groups(""))
+        offset, abbreviation, rest = _cut_zone(text[match.end() :])
+        text = f"{text[: match.start()]} {rest}".strip(" ,")
+    if clock is None or (written := _date(text, conventions, sample)) is None:
+        raise ValueError(f"expected a valid date or time such as 2030-01-31 or 2030-01-31 12:00+01:00, got {value[:80]!r}")
+    return _Written(datetime.combine(written, clock, offset), abbreviation)
+
+
+def _time_of_day(hour: str, minute: str, second: str, fraction: str, half: str) -> time | None:
+    """Return the time that the groups of `_CLOCK` state, or None if there is no such time."""
+    hours = int(hour)
+    if half:
+        if hours > 12:
+            return None
+        hours %= 12
+        if half == "P":
+            hours += 12
+    try:
+        return time(hours, int(minute or 0), int(second or 0), int(fraction[:6].ljust(6, "0")))
+    except ValueError:
+        return None
+
+
+@lru_cache(maxsize=1024)
+def _cut_zone(text: str) -> tuple[timezone | None, str, str]:
+    """Split the text after a time of day into an offset, an abbreviation that has none, and the rest. Raises ValueError."""
+    match = _ZONE.search(text)
+    if match is None:
+        return None, "", text
+    rest = f"{text[: match.start()]} {text[match.end() :]}"
+    if match["alone"] in _UTC_NAMES:
+        return UTC, "", rest
+    if match["alone"]:
+        return None, match["alone"], rest
+
+    offset = _offset(match["offset"])
+    if match["before"] not in (None, *_UTC_NAMES) and not re.match(r".\d\d:?\d\d", match["offset"]):
+        raise ValueError(f"the sign in {match[0].strip()} is ambiguous, because POSIX inverts it; write it as in -05:00")
+    after = "+00" if match["after"] in _UTC_NAMES else match["after"]
+    if after and not after.isalpha() and _offset(after) != offset:
+        raise ValueError(f"the offsets {match['offset']} and {match['after']} contradict each other")
+    return offset, "", rest
+
+
+def _offset(text: str) -> timezone:
+    """Read Z or a match of `_OFFSET`. Raises ValueError."""
+    hours, minutes, seconds, *_ = map(int, [*re.findall(r"\d\d?", text), 0, 0, 0])
+    if hours > 23:
+        raise ValueError(f"{text} is not a valid UTC offset")
+    span = timedelta(hours=hours, minutes=minutes, seconds=seconds)
+    return timezone(-span if text.startswith("-") else span)
+
+
+def _date(text: str, conventions: Conventions, sample: str) -> date | None:
+    """Read a date without a time. Returns None for other text. Raises ValueError for an ambiguous date."""
+    order = conventions.date_order
     if match := _NUMERIC.fullmatch(text):
-        first, separator, second, last, clock = match.groups("")
+        first, separator, second, last = match.groups()
         if len(first) == 4:
-            with suppress(ValueError):
-                return _parse_date(f"{first}-{second:0>2}-{last:0>2}{clock}")
-        elif readings := _readings(first, second, last, clock, conventions):
-            return order.choose(readings, sample, "dmy" if separator == "." else "")
-    elif _MONTH_NAME.search(text):
-        if order.given != "ymd" and (match := _NAMED_WITH_SHORT_YEAR.fullmatch(text)):
-            day_and_month, year, clock = match.groups("")
-            text = day_and_month + _full_year(year, conventions.years_from) + clock
-        with suppress(ValueError):
-            return _parse_date(text)
-    raise ValueError(f"expected a valid date or time such as 2030-01-31 or 2030-01-31 12:00+01:00, got {value[:40]!r}")
+            return _valid_date(first, second, last)
+        readings = _readings(first, second, last, conventions)
+        return order.choose(readings, sample, "dmy" if separator == "." else "") if readings else None
+    if order.given != "ymd" and (match := _NAMED_WITH_SHORT_YEAR.fullmatch(text)):
+        text = match[1] + _full_year(match[2], conventions.years_from)
+    return _named_date(text)
 
 
-def _readings(first: str, second: str, last: str, clock: str, conventions: Conventions) -> dict[str, datetime]:
+def _valid_date(year: str, month: str, day: str) -> date | None:
+    try:
+        return date(int(year), int(month), int(day)) if len(day) <= 2 else None
+    except ValueError:
+        return None
+
+
+def _readings(first: str, second: str, last: str, conventions: Conventions) -> dict[str, date]:
     """Return the valid readings of a date of three numbers, by date order. Raises ValueError for an unknown century."""
     orders = {"dmy": (last, second, first), "mdy": (last, first, second), "ymd": (first, second, last)}
     readings = {}
     for name, (year, month, day) in orders.items():
-        if conventions.date_order.given in ("", name) and len(year) > 1 and len(day) <= 2:
-            written = f"{_full_year(year, conventions.years_from)}-{month:0>2}-{day:0>2}{clock}"
-            with suppress(ValueError):
-                readings[name] = _parse_date(written)
+        is_possible = conventions.date_order.given in ("", name) and len(year) > 1 and len(day) <= 2
+        if is_possible and (reading := _valid_date(_full_year(year, conventions.years_from), month, day)):
+            readings[name] = reading
     return readings
 
 
@@ -125,21 +237,19 @@ def _unix(amount: int | Decimal, unit: str) -> datetime:
 
 
 @lru_cache(maxsize=1024)
-def _parse_date(text: str) -> datetime:
-    """Parse a date that starts with its year or names its month, and is followed by an optional time. Raises ValueError."""
-    with suppress(ValueError):
-        return datetime.fromisoformat(text)
+def _named_date(text: str) -> date | None:
+    """Read a date that names its month. Returns None for other text. Raises ValueError for a wrong weekday."""
+    numbers = sorted(re.findall(r"\d+", text), key=len)
+    if not _MONTH.search(text) or len(numbers) != 2 or len(numbers[1]) != 4:
+        return None
     from dateutil import parser  # slow to import
 
-    text = _UTC_BEFORE_OFFSET.sub("", text)  # dateutil would invert the sign, as POSIX does
-    # dateutil completes a partial date from the default, and a short year from today's date.
-    one, other = (parser.parse(text, default=datetime(each, each, each), tzinfos=_offset) for each in (1, 3))
-    if one != other or f"{one.year:04}" not in text:
-        raise ValueError("the date is incomplete")
-    return one
-
-
-def _offset(abbreviation: str | None, seconds: int | None) -> int | None:
-    if abbreviation and seconds is None:
-        raise ValueError("abbreviations of time zones are ambiguous")
-    return seconds
+    try:
+        parsed = parser.parse(text, default=datetime.min, ignoretz=True)
+    except ValueError:
+        return None
+    if parsed.time() != time() or [parsed.day, parsed.year] != list(map(int, numbers)):
+        return None
+    if set(_WEEKDAY.findall(text)) - {_WEEKDAYS[parsed.weekday()]}:
+        raise ValueError(f"the weekday contradicts the date: {parsed.date()} is a {parsed:%A}")
+    return parsed.date()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import enum
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -70,6 +70,11 @@ class ValueConverter:
         """Convert a `Cell` or decoded JSON. Returns `Omitted.DEFAULT` for a cell without a value. Raises INVALID."""
         self._location = f"line {line}: {target.name}"
         return self._cell(target, value) if isinstance(value, Cell) else self._json(target.type, value)
+
+    def note_currencies(self, note: Callable[[str], None]) -> None:
+        """Name the currencies that the first pass has found."""
+        for column, currency in self._currencies.items():
+            note(f"{column}: the amounts are stored without their currency, {currency}")
 
     def _sample(self, value: object) -> str:
         return f"{self._location}: {str(value)[:40]!r}"

@@ -17,7 +17,12 @@ from cluster.v1 import admin_pb2
 
 
 async def import_file(
-    bundle: bytes, data: bytes, states: dict[str, Any] | None = None, notes: list[str] | None = None, **options: Any
+    bundle: bytes,
+    data: bytes,
+    states: dict[str, Any] | None = None,
+    notes: list[str] | None = None,
+    encoding: str = "",
+    **options: Any,
 ) -> tuple[dict[str, Any], list[Problem]]:
     """Return the states or constructor arguments that were sent, by key, and the refusals. Appends to `notes`."""
     sent = {} if states is None else states
@@ -35,7 +40,7 @@ async def import_file(
         return getattr(admin_pb2, f"{method}Response")(**answers.get(method, {}))
 
     report = Report(problems.append, on_note=([] if notes is None else notes).append)
-    text = as_text(io.BytesIO(data), "", report.on_note)
+    text = as_text(io.BytesIO(data), encoding, report.on_note)
     if rows := not is_export(text):
         await import_rows(admin, "customer", text, RowOptions(**options), report)
     else:

@@ -70,9 +70,17 @@ async def test_every_way_of_saving_gives_the_same_document(text: str, encoding: 
     ],
 )
 async def test_a_refusal_names_its_line_and_cause(row: bytes, cause: str) -> None:
-    states, (problem,) = await imported('key;full_name;price;born\na;"é\né";1;\n'.encode() + row)
+    states, (problem,) = await imported('key;full_name;price;born\na;"é\né";1;\n'.encode() + row, encoding="utf-8")
     assert (list(states), problem.line) == (["a"], 4)
     assert cause in problem.cause
+
+
+async def test_a_file_that_is_only_partly_utf8_needs_its_encoding() -> None:
+    data = "key,full_name\na,卢平\nb,谢\nc,陆王\n".encode("gbk")
+    with pytest.raises(WrongUsage, match="only a part of the file is valid UTF-8"):
+        await imported(data)
+    states, _ = await imported(data, encoding="gbk")
+    assert [state["full_name"] for state in states.values()] == ["卢平", "谢", "陆王"]
 
 
 @pytest.mark.parametrize("cells", ["(2,5);2024/02/01", "2.5-;01.02.2024", "-\uff12.\uff15;1 Feb 2024"])
