@@ -67,15 +67,17 @@ def json_of(content: bytes | str, decode: Callable[[str], Any] = json.loads) -> 
     try:
         return decode(text)
     except json.JSONDecodeError as error:
-        before = text[: error.pos].rstrip()
-        rest = text[error.pos :]
-        if not text.strip():
-            cause = "it is empty"
-        elif before.endswith(",") and rest.startswith(("]", "}")):  # Python 3.13 says so itself
-            cause = "remove the trailing comma"
-        else:
-            cause = _advice(rest) or error.msg
-        raise json.JSONDecodeError(cause, text, error.pos) from None
+        raise json.JSONDecodeError(json_mistake(error), text, error.pos) from None
+
+
+def json_mistake(error: json.JSONDecodeError) -> str:
+    """Explain a syntax error in JSON, without its position and without quoting the text."""
+    rest = error.doc[error.pos :]
+    if not error.doc.strip():
+        return "it is empty"
+    if error.doc[: error.pos].rstrip().endswith(",") and rest.startswith(("]", "}")):  # Python 3.13 says so itself
+        return "remove the trailing comma"
+    return _advice(rest) or error.msg
 
 
 def toml_of(content: bytes | str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Any, Final, TextIO
 
 from cluster.foundation.command_errors import WrongUsage
-from cluster.foundation.text_files import json_of
+from cluster.foundation.text_files import json_mistake, json_of
 from cluster.tools.transfer.rows import BAD_BYTES, KEY, NESTED, Row, fold_name
 from cluster.tools.transfer.text_input import LINE_CHARACTERS_MAX, bad_input, has_bad_bytes, lines_of
 
@@ -166,7 +166,8 @@ class _Scanner:
         while self.peek() != closing:
             if not is_first:
                 self._expect(",")
-                self.peek()
+                if self.peek() == closing:
+                    raise self._invalid(self._offset, "remove the trailing comma")
             is_first = False
             yield self.line
         self._expect(closing)
@@ -190,7 +191,7 @@ class _Scanner:
             except json.JSONDecodeError as error:
                 if self._after_space(error.pos) == len(self._buffer) and self._fill():
                     continue
-                raise self._invalid(error.pos, error.msg) from None
+                raise self._invalid(error.pos, json_mistake(error)) from None
             except (ValueError, RecursionError):
                 raise self._invalid(self._offset, "the value is nested too deeply, or has too long a number") from None
             return self._advance(end)

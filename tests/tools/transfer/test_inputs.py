@@ -158,9 +158,11 @@ async def test_the_header_is_the_first_line_with_the_key_and_a_declared_column(t
     ("text", "cause"),
     [
         ('[{"key": "a"}\n{"key": "b"}]', "line 2: invalid JSON: expected ','"),
+        ('[{"key": "a"},\n]', "line 2: invalid JSON: remove the trailing comma"),
+        ('[{"key": \u201ca\u201d}]', "line 1: invalid JSON: replace the curly quotes"),
         ('[{"key": "a", "visits": ' + "1" * 5_000 + "}]", "line 1: invalid JSON: .* too long a number"),
     ],
-    ids=["comma", "number"],
+    ids=["comma", "trailing comma", "curly quotes", "number"],
 )
 async def test_a_malformed_array_is_refused_with_its_line(text: str, cause: str) -> None:
     with pytest.raises(WrongUsage, match=cause):
