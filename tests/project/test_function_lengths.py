@@ -29,7 +29,7 @@ LONGER = {
     "cli/shards/recover.py:recover": 138,
     "cli/space/deploy.py:deploy": 91,
     "cli/space/restore.py:restore": 105,
-    "cli/space/importing.py:import_": 114,
+    "cli/space/importing.py:import_": 113,
     "client/connection/driver.py:Connection.__init__": 79,
     "documents/declaration/aggregates.py:read_aggregates": 78,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
