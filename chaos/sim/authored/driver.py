@@ -155,10 +155,13 @@ class AuthoredTestDriver(Observer):
         if not world.run_until(world.now_ms + quiet_ms, partial(self._passes_at_end, run), LOOK_MS):
             self._examine(self._subject.check_end, run)
 
-    def _passes_at_end(self, run: Run) -> bool:
+    def _match(self) -> None:
         if self._documents.rows != self._matched_rows:
             self._matched_rows = self._documents.rows
             self._subject.match(self._calls, self._documents.effects_of)
+
+    def _passes_at_end(self, run: Run) -> bool:
+        self._match()
         if self._subject.watched is not None:  # the copy that was observed last may have been evicted
             self._subject.observe(self._documents.newest(self._subject.watched))
         return next(self._subject.broken_at_end(run), None) is None
@@ -167,6 +170,7 @@ class AuthoredTestDriver(Observer):
         """Stop the workers, and add the test's coverage to the marks of the run."""
         if self._is_created:
             self._workers.end()
+            self._match()  # a run that has failed early has covered messages too
         self.world.marks.update(self._coverage.marks)
 
     # -- the test's own events ---------------------------------------------------------------------------------------
