@@ -32,7 +32,7 @@ ENVIRONMENT_PREFIX = "MOOT_"
 FSYNC_MODES = ("auto", "inline", "thread")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
-LABELS = ("host", "zone")
+LABELS = ("host", "zone", "region")
 CACHE_BYTES_DEFAULT = 256 << 20
 SHARDS_DEFAULT = 3
 PEER_PORT_DEFAULT = 7401
@@ -424,9 +424,10 @@ class NodeConfig:
     labels: Mapping[str, str] = _setting(
         MAY_DIFFER,
         None,
-        "The node's failure domains: its host and its zone. Set the labels if several nodes can fail together. The cluster "
-        "then spreads the replicas of each shard across hosts and zones. The default host is `node_id` with `processes`, and "
-        "otherwise the address that the node advertises, unless that is a loopback address.",
+        "The node's failure domains: its region, zone and host. Set the labels if several nodes can fail together. The "
+        "cluster then spreads the replicas of each shard across regions, then zones, then hosts. Give a region to all nodes or "
+        "to none. The default host is `node_id` with `processes`, and otherwise the address that the node advertises, unless "
+        "that is a loopback address.",
         default_factory=dict,
     )
     heartbeat_interval_ms: int = _setting(
@@ -1083,7 +1084,7 @@ _SHAPES = {
     "http_origins": "list of http[s]://host[:port]",
     "initial_nodes": "list of id=host:client_port:peer_port:gossip_port",
     "join": "list of host:peer_port",
-    "labels": f"host and zone, each {_LABEL}; empty for none",
+    "labels": f"host, zone and region, each {_LABEL}; empty for none",
 }
 _MEMBERS_ONLY = ("init", "initial_nodes", "instance_id", "invitation", "processes", "secrets_file")
 _LISTS = ("join", "client_names", "http_origins")

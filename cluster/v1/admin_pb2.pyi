@@ -487,6 +487,26 @@ class GetStatusResponse(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class DistancesMsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     NODE_ID_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
@@ -536,6 +556,7 @@ class GetStatusResponse(_message.Message):
     AWAITS_HOSTS_FIELD_NUMBER: _builtins.int
     SHARD_MAP_CONFLICTS_FIELD_NUMBER: _builtins.int
     ROUND_TRIPS_US_FIELD_NUMBER: _builtins.int
+    DISTANCES_MS_FIELD_NUMBER: _builtins.int
     BLOCKED_LINKS_FIELD_NUMBER: _builtins.int
     FAILING_SPACES_FIELD_NUMBER: _builtins.int
     UPGRADES_FIELD_NUMBER: _builtins.int
@@ -621,8 +642,8 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def failure_domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailureDomain]:
-        """The effect that a failure of a whole zone or host would have. The list covers every zone, and every host that runs several
-        nodes.
+        """The effect that a failure of a whole region, zone or host would have. The list covers every region and zone, and every
+        host that runs several nodes. It has no regions while only some running nodes have one.
         """
 
     @_builtins.property
@@ -719,6 +740,12 @@ class GetStatusResponse(_message.Message):
         """The network's round trip from the serving node to each node and router that responds, in microseconds."""
 
     @_builtins.property
+    def distances_ms(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The round trip to each node and router that is steadily at least 5 ms away, in milliseconds. Unlike `round_trips_us`, it
+        does not follow load.
+        """
+
+    @_builtins.property
     def blocked_links(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlockedLink]:
         """The links from or to the serving node that carry heartbeats but not data."""
 
@@ -786,13 +813,14 @@ class GetStatusResponse(_message.Message):
         awaits_hosts: _builtins.bool = ...,
         shard_map_conflicts: _abc.Iterable[_builtins.str] | None = ...,
         round_trips_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        distances_ms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         blocked_links: _abc.Iterable[Global___BlockedLink] | None = ...,
         failing_spaces: _abc.Iterable[Global___FailingSpace] | None = ...,
         upgrades: _abc.Iterable[Global___BackgroundUpgrade] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "distances_ms", b"distances_ms", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
@@ -1996,7 +2024,7 @@ Global___BlockedLink: _TypeAlias = BlockedLink  # noqa: Y015
 
 @_typing.final
 class FailureDomain(_message.Message):
-    """A set of nodes that can fail together, such as a zone or a host."""
+    """A set of nodes that can fail together: a region, a zone or a host."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2008,9 +2036,9 @@ class FailureDomain(_message.Message):
     WHY_FIELD_NUMBER: _builtins.int
     SHARDS_MISPLACED_FIELD_NUMBER: _builtins.int
     label: _builtins.str
-    """The label that the nodes share: `zone` or `host`."""
+    """The label that the nodes share: `region`, `zone` or `host`."""
     name: _builtins.str
-    """The value of the label."""
+    """The value of the label. A zone within a region is named `REGION/ZONE`."""
     failures_tolerated: _builtins.int
     """The number of additional nodes in the domain that can fail, in any combination, without any shard losing its quorum. If the
     cluster tolerates the loss of the whole domain, this is the number of live nodes in the domain.
@@ -2226,7 +2254,7 @@ class Node(_message.Message):
     """
     @_builtins.property
     def labels(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The placement labels `host` and `zone`."""
+        """The placement labels `region`, `zone` and `host`."""
 
     @_builtins.property
     def vitals(self) -> Global___Vitals:

@@ -107,7 +107,7 @@ def up(
     With --nodes, an existing cluster grows or shrinks. Nodes are decommissioned before they are removed, and a cluster cannot
     shrink below its replication factor, which is 3 once it has three nodes. Repeat an interrupted command to complete it.
 
-    With --regions, the nodes of a new cluster are assigned to the regions a, b and c in turn, which become their zones. A relay
+    With --regions, the nodes of a new cluster are assigned to the regions a, b and c in turn, and labeled with them. A relay
     delays the traffic between regions, but not that of clients.
 
     A node exits if document code runs too long and cannot be interrupted. Such a node is restarted automatically, even with

@@ -49,8 +49,8 @@ def status(
     """Show the health of a cluster, with a suggested action for each problem.
 
     The output includes each node's disk, memory and clock, any moving replicas, and the cluster's fault tolerance. "survives 1
-    more failure" means that every shard keeps its quorum and a complete copy whichever node fails next. If nodes have zone or
-    host labels, the effect of losing each zone and host is also shown. "?" marks an unknown value. Each problem comes before
+    more failure" means that every shard keeps its quorum and a complete copy whichever node fails next. If nodes have labels,
+    the effect of losing each region, zone and host is also shown. "?" marks an unknown value. Each problem comes before
     its consequences, which are marked "so", and the action that loses the least data comes first.
 
     After startup, the state is "unknown" until all shards have reported. It is "degraded" while replicas replay their logs, and

@@ -37,6 +37,7 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring.resource_usage import MEBIBYTE
 from cluster.raft.messages import Configuration
 from cluster.shard.map.nodes import HOST_PREFIX, not_to_lead
+from cluster.shard.placement.domains import FailureDomains, Labels
 from cluster.shard.placement.tolerance import Tolerance, Voters
 
 LAGGING_SHOWN_MAX = 100
@@ -118,7 +119,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "wal_deleted_ms": context.wal_deleted_ms(),
         "data_directory_missing": is_store_missing,
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
-        "failure_domains": _failure_domains(nodes, useful, _find_misplaced(context, alive, tolerance)),
+        "failure_domains": _failure_domains(context, alive, useful, tolerance),
         "shard_map_version": core.routing.map.version,
         "healthy": served and not (lagging or replaying or problems or is_blocked or is_store_missing or map_conflicts),
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
@@ -133,6 +134,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "blocked_links": [{"sender": sender, "receiver": receiver} for sender, receiver in blocked_links],
         "shard_map_conflicts": map_conflicts,
         "round_trips_us": _round_trips_us(core),
+        "distances_ms": {peer: ms for peer, ms in core.replica_set.placement.distances.round_trips if ms},
         "rejected_hosts": context.rejected_hosts() if is_observer else [],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
@@ -178,7 +180,7 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
             "boot_generation": node.generation,
             "shards_led": led[node.node],
             "replicas": held[node.node],
-            "labels": {name: value for name, value in (("host", node.tags.host), ("zone", node.tags.zone)) if value},
+            "labels": {name: value for name, value in _labels_of(node)._asdict().items() if value},
             "version": node.tags.version,
             "clock_ahead_ms": clocks.get(node.node),
             "vitals": resource_usage_row(node.load) if node.state is State.ALIVE else None,
@@ -356,26 +358,38 @@ def _secrets_status(context: AdminContext) -> Row | None:
     return {**row, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 
 
+def _labels_of(node: NodeStatus) -> Labels:
+    """Return a node's labels. Gossip does not carry the region, which counts only once it is registered."""
+    region = node.registered.region if node.registered else ""
+    return Labels(region, node.tags.zone, node.tags.host)
+
+
 def _find_misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:
-    """Return, by label, the shards that needlessly depend on one host. As in placement, a host belongs to one zone."""
+    """Return, by label, the shards that needlessly depend on one host, judging by the labels that placement uses."""
     nodes = context.core.metadata.current.nodes
     settings = context.core.metadata.current.placement
-    hosts = {each.node: (each.zone, each.host_label) for each in nodes if each.host_label}
-    able = alive.intersection(each.node for each in nodes) - not_to_lead(nodes, settings.maintenance_holder(context.wall_ms()))
-    by_host = tolerance.find_misplaced(hosts, able, settings.replication_factor)
+    labels = {each.node: Labels(each.region, each.zone, each.host_label) for each in nodes}
+    domains = FailureDomains(labels, alive & labels.keys())
+    hosts = {node: host for node, host in domains.levels["host"].items() if host}
+    able = alive.intersection(labels) - not_to_lead(nodes, settings.maintenance_holder(context.wall_ms()))
+    # A host's name must not be mistaken for that of a node without a host.
+    by_host = tolerance.find_misplaced({node: (host,) for node, host in hosts.items()}, able, settings.replication_factor)
     by_label: dict[str, set[ShardId]] = {}
-    for zone, label in set(hosts.values()):
-        by_label.setdefault(label, set()).update(by_host.get((zone, label), ()))
+    for node, host in hosts.items():
+        by_label.setdefault(labels[node].host, set()).update(by_host.get((host,), ()))
     return by_label
 
 
-def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance, misplaced: Mapping[str, set[ShardId]]) -> list[Row]:
-    """Return the impact of losing each zone and host, except where it is obvious: a host with one node, or with all."""
-    hosts = Counter([node.tags.host for node in nodes])
-    labels = {
-        "zone": {node.node: node.tags.zone for node in nodes},
-        "host": {node.node: node.tags.host if 1 < hosts[node.tags.host] < len(nodes) else "" for node in nodes},
-    }
+def _failure_domains(context: AdminContext, alive: set[NodeId], useful: Tolerance, tolerance: Tolerance) -> list[Row]:
+    """Return the impact of losing each region, zone and host, except where it is obvious: a host with one node, or with all.
+
+    useful: `tolerance` without the nodes that do not count toward a quorum.
+    """
+    labels = {node.node: _labels_of(node) for node in context.nodes()}
+    sizes = Counter([each.host for each in labels.values()])
+    hosts = {node: each.host if 1 < sizes[each.host] < len(labels) else "" for node, each in labels.items()}
+    levels = FailureDomains(labels, alive).known_levels | {"host": hosts}
+    misplaced = _find_misplaced(context, alive, tolerance)
 
     return [
         {
@@ -387,6 +401,6 @@ def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance, misplaced: M
             "why": loss.why,
             "shards_misplaced": sorted(misplaced.get(loss.place, ())) if label == "host" else [],
         }
-        for label, domains in labels.items()
-        for loss in tolerance.domain_losses(domains)
+        for label, domains in levels.items()
+        for loss in useful.domain_losses(domains)
     ]

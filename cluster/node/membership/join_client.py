@@ -126,6 +126,7 @@ def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms:
         config.labels.get("zone", ""),
         now_ms,
         client_address=config.advertise_clients,
+        region=config.labels.get("region", ""),
     )
 
 

@@ -24,6 +24,8 @@ NODES_MAX = 1_024
 """The maximum size of the registry, including removed nodes."""
 DIRECTORY_BYTES = 16
 """The length of a data directory's ID."""
+REGIONS_LOG_VERSION = 9
+"""The first log version in which a registration may have a region."""
 HOST_PREFIX = "host "
 """Precedes a host's label in the maintenance lock. No node has such a name, but older releases store and respect the lock."""
 MAINTAINED_HOST_CHARACTERS_MAX = 63 - len(HOST_PREFIX)
@@ -48,6 +50,7 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
     standing: its membership state.
     directory: the ID of its data directory, or empty for a node in the initial map that has not registered yet.
     since_ms: when its membership state last changed, in Unix milliseconds.
+    region: empty until the cluster requires `REGIONS_LOG_VERSION`.
     """
 
     node: NodeId
@@ -60,6 +63,7 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
     host_label: str = ""
     zone: str = ""
     since_ms: int = 0
+    region: str = ""
 
     @property
     def belongs(self) -> bool:
@@ -72,9 +76,14 @@ class RegisteredNode(Struct, frozen=True, array_like=True):
         return address_text(self.host, self.client_port)
 
     @property
-    def place(self) -> tuple[str, int, int, int, str, str]:
+    def place(self) -> tuple[str, int, int, int, str, str, str]:
         """The node's addresses and labels."""
-        return self.host, self.peer_port, self.gossip_port, self.client_port, self.host_label, self.zone
+        return self.host, self.peer_port, self.gossip_port, self.client_port, self.host_label, self.zone, self.region
+
+    def encodable(self) -> tuple[object, ...]:
+        """Return the fields to encode. An empty region is omitted, so that releases without regions write the same bytes."""
+        fields = msgspec.structs.astuple(self)
+        return fields if self.region else fields[:-1]
 
 
 class PlacementSettings(Struct, frozen=True, array_like=True):

@@ -7,6 +7,7 @@ rules.py               its settings
 controller.py          computes a plan from a view
 plan.py                its output: orders for shards, with explanations
 draft.py               a plan under construction: counts, limits and eligible nodes
+domains.py             regions, zones and hosts, and the score of a placement across them
 leaders.py             moves leadership off unsuitable nodes, and rebalances leaders
 following.py           moves leadership toward a shard's callers
 latency.py             estimates the callers' latency with each voter as the leader

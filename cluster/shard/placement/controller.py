@@ -1,7 +1,7 @@
 """The placement controller, which decides where replicas and leaders belong. It runs on the leader of the system shard.
 
     1. Move leadership off nodes that are suspect, draining, decommissioning or under maintenance, or whose disk is full.
-    2. Repair shards: first unsafe ones, then those with a dead voter, then those whose voters share a zone or host, and
+    2. Repair shards: first unsafe ones, then those with a dead voter, then those whose voters share a failure domain, and
        finally those with a replica on a decommissioning node.
     3. Split shards that are too large or too busy.
     4. Move leadership toward the shards' callers, if the cluster spans regions.
@@ -260,6 +260,8 @@ def _notes(draft: Draft) -> dict[NodeId, NodeSummary]:
             why = "it is under maintenance"
         elif view.full:
             why = "its disk is full"
+        elif node in draft.domains.without_region:
+            why = "it has no region label, so no replicas are rebalanced"
         elif node in draft.wrong_clocks:
             why = "its clock is wrong, so it is not chosen as a leader"
         notes[node] = NodeSummary(replicas[node], leads[node], why)

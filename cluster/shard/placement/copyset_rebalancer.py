@@ -43,8 +43,8 @@ class CopysetRebalancer:
         """Abandon the round if the conditions for which it was planned have changed."""
         view = draft.view
         factor = draft.view.settings.replication_factor
-        targets = [(node, view.nodes[node].zone, view.nodes[node].host) for node in draft.targets]
-        conditions = (view.term, targets, len(view.shards), factor)
+        targets = [(node, view.nodes[node].labels) for node in draft.targets]
+        conditions = (view.term, targets, draft.awaits_regions, len(view.shards), factor)
         if conditions != self._conditions:
             self._conditions = conditions
             self._destinations = {}
@@ -53,11 +53,15 @@ class CopysetRebalancer:
 
     def is_uneven(self, draft: Draft, shards: list[ShardId]) -> Generator[None, None, bool]:
         """Return whether replicas are waiting to be rebalanced. `shards` lists the movable shards besides `Draft.at_rest`."""
+        if draft.awaits_regions:
+            return False
         yield from self._update(draft, shards)
         return bool(self._destinations) or (self._by_count and (yield from balance.is_uneven(draft, shards)))
 
     def rebalance(self, draft: Draft, shards: list[ShardId]) -> Iterator[None]:
         """Order rebalancing moves, up to the concurrency limits."""
+        if draft.awaits_regions:
+            return
         yield from self._update(draft, shards)
         if self._by_count and not self._destinations:
             yield from balance.balance_replicas(draft, shards)
@@ -73,6 +77,8 @@ class CopysetRebalancer:
 
     def voter_to_replace(self, draft: Draft, shard: ShardId, joining: NodeId) -> NodeId | None:
         """Return the voter that a replica on `joining` should replace for rebalancing, or None."""
+        if draft.awaits_regions:
+            return None
         report = draft.known[shard]
         destination = self._destinations.get(shard)
         if destination is None:

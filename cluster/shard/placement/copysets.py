@@ -6,7 +6,7 @@ depends on the number of nodes, and not on the number of shards.
 
 Cells are not stored. They are derived from the copysets in use, so a node that joins or leaves changes only a few of them.
 
-Invariant: every copyset of the layout separates zones and hosts as well as any set of eligible nodes could.
+Invariant: every copyset of the layout separates failure domains as well as any set of eligible nodes could.
 """
 
 from __future__ import annotations
@@ -58,17 +58,21 @@ def find_cells(draft: Draft, nodes: list[NodeId], used: Counter[Copyset]) -> Gen
         return sum(shared[node][other] for other in others)
 
     views = draft.view.nodes
-    zones = Counter(views[node].zone for node in free)
+    region_of = draft.domains.levels["region"]
+    zone_of = draft.domains.levels["zone"]
+    regions = Counter(region_of[node] for node in free)
+    zones = Counter(zone_of[node] for node in free)
     hosts = Counter(views[node].host for node in free)
 
     def preference(node: NodeId, chosen: Copyset) -> tuple[int, ...]:
-        # Use up the largest zones and hosts first, because nodes that are left over in one of them cannot form a cell.
-        return -zones[views[node].zone], -affinity(node, chosen), -hosts[views[node].host]
+        # Use up the largest domains first, because nodes that are left over in one of them cannot form a cell.
+        return -regions[region_of[node]], -zones[zone_of[node]], -affinity(node, chosen), -hosts[views[node].host]
 
     while len(free) >= factor and draft.crowding(copyset := _choose_copyset(draft, free, preference)) == best:
         cells.append(list(copyset))
         free.difference_update(copyset)
-        zones.subtract(views[node].zone for node in copyset)
+        regions.subtract(region_of[node] for node in copyset)
+        zones.subtract(zone_of[node] for node in copyset)
         hosts.subtract(views[node].host for node in copyset)
         yield
     if not cells:
@@ -134,7 +138,7 @@ def assign(
 def _choose_copyset(
     draft: Draft, nodes: Collection[NodeId], preference: Callable[[NodeId, Copyset], tuple[int, ...]]
 ) -> Copyset:
-    """Return a copyset of these nodes with the best co-location score. A greedy choice finds it, because zones contain hosts.
+    """Return a copyset of these nodes with the best co-location score. A greedy choice finds it, because the domains nest.
 
     preference: the sort key that breaks ties, given a node and those chosen so far.
     """

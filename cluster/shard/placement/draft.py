@@ -14,62 +14,24 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Set
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState, PlacementSettings, covers
 from cluster.shard.placement.clocks import worse_clocks
+from cluster.shard.placement.domains import NOT_CROWDED, Crowding, FailureDomains
 from cluster.shard.placement.latency import Latencies
 from cluster.shard.placement.plan import NEVER, Cause, Explanation, Move, Order, PlannedSplit, State, Transfer
 from cluster.shard.placement.rules import PlacementRules
-from cluster.shard.placement.view import ClusterView, Liveness, NodeView, ShardNodes, ShardReport
+from cluster.shard.placement.view import ClusterView, Liveness, ShardNodes, ShardReport
 
-Crowding = tuple[int, int]
-"""A co-location score: the number of voter pairs in the same zone, and the number on the same host. Lower is better.
-
-Unlike a rule about distinct zones, it also ranks placements when there are too few zones: three voters in two zones are split
-two and one, never three and zero.
-"""
-NOT_CROWDED: Crowding = (0, 0)
 PARTNER_LOAD_MAX = 1.5
 """A repair prefers the partners of a shard's voters until they hold this multiple of their fair share of replicas."""
-
-
-def crowding(nodes: Mapping[NodeId, NodeView], voters: Iterable[NodeId]) -> Crowding:
-    """Return the co-location score of a shard's voters. An unknown or unlabeled node shares no zone or host with others."""
-    zones: Counter[str] = Counter()
-    hosts: Counter[tuple[str, str]] = Counter()
-    for voter in voters:
-        view = nodes.get(voter)
-        if view is None:
-            continue
-        if view.zone:
-            zones[view.zone] += 1
-        if view.host:
-            hosts[(view.zone, view.host)] += 1
-    return _pairs(zones.values()), _pairs(hosts.values())
-
-
-def exposure(nodes: Mapping[NodeId, NodeView], voters: tuple[NodeId, ...]) -> tuple[bool, bool]:
-    """Return whether the loss of one zone, and of one host, may cost these voters their majority. Lower is better.
-
-    An unlabeled node could be anywhere. In a new cluster, it may not have registered its labels yet.
-    """
-
-    def fatal(labels: list[str]) -> bool:
-        return "" in labels or 2 * max(Counter(labels).values()) >= len(labels)
-
-    views = [nodes[voter] for voter in voters]
-    return fatal([view.zone for view in views]), fatal([view.host and f"{view.zone}/{view.host}" for view in views])
 
 
 def awaits_hosts(hosts: Set[str], settings: PlacementSettings, *, expects_hosts: bool) -> bool:
     """Return `Draft.awaits_hosts`. hosts: the host labels of the running nodes."""
     return expects_hosts and settings.replication_factor > 1 and len(hosts) == 1 and "" not in hosts
-
-
-def _pairs(counts: Iterable[int]) -> int:
-    return sum(count * (count - 1) // 2 for count in counts)
 
 
 def replace_voter(voters: Iterable[NodeId], leaving: NodeId | None, joining: NodeId | None) -> tuple[NodeId, ...]:
@@ -85,6 +47,9 @@ class Draft:
     targets: the nodes that may receive replicas.
     awaits_hosts: whether a disaster has left the cluster with one host. A copy there would protect nothing and compete with
     clients for the disk and the CPU, so shards neither gain voters nor are rebalanced until another host joins.
+    domains: the regions, zones and hosts of the nodes.
+    awaits_regions: whether only some running nodes have a region. Any move could then put a majority in one region unnoticed,
+    so replicas move only to replace or add a voter.
     fair_share: the number of voters that each of them would hold with even counts, rounded up.
     at_rest: the shards that need no action, grouped by `ShardNodes` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
@@ -135,6 +100,9 @@ class Draft:
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
         hosts = {each.host for each in view.nodes.values() if not each.liveness.away}
         self.awaits_hosts = awaits_hosts(hosts, view.settings, expects_hosts=view.expects_hosts)
+        running = [node for node, each in view.nodes.items() if each.labels_known and not each.liveness.away]
+        self.domains = FailureDomains({node: each.labels for node, each in view.nodes.items()}, running)
+        self.awaits_regions = bool(self.domains.without_region)
         data_shards = len(view.shards) - (SYSTEM_SHARD in view.shards)
         self.fair_share = math.ceil(data_shards * view.settings.replication_factor / max(1, len(self.targets)))
 
@@ -301,7 +269,7 @@ class Draft:
         """Return the cached co-location score of these voters."""
         found = self._crowding.get(voters)
         if found is None:
-            found = self._crowding[voters] = crowding(self.view.nodes, voters)
+            found = self._crowding[voters] = self.domains.crowding(voters)
         return found
 
     def sound(self, voters: tuple[NodeId, ...]) -> bool:
@@ -317,10 +285,10 @@ class Draft:
     def improvable(self, voters: tuple[NodeId, ...]) -> bool:
         """Return whether moving one of these voters to another node would improve their co-location score.
 
-        A node whose labels are unknown does not count, because it may turn out to be in the same zone or on the same host.
+        A node whose labels are unknown does not count, because it may turn out to be in the same failure domain.
         """
         now = self.crowding(voters)
-        if now == NOT_CROWDED:
+        if now == NOT_CROWDED or self.awaits_regions:
             return False
         found = self._improvable.get(voters)
         if found is None:

@@ -1,7 +1,7 @@
 """Finds the repair that a shard needs, and orders the corresponding move.
 
 Each rule considers a single shard, and the first match wins. The order is: dead voters, missing voters, excess voters, voters
-that share a zone or host, voters on decommissioning nodes, and a number of voters that makes one zone or host indispensable. A
+that share a failure domain, voters on decommissioning nodes, and a number of voters that makes one domain indispensable. A
 repair depends on the current placement, not on earlier plans. A learner from an earlier plan is used if it helps, and removed
 otherwise.
 
@@ -16,7 +16,8 @@ from itertools import combinations
 from cluster.foundation.humanize import counted
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.map.nodes import MembershipState
-from cluster.shard.placement.draft import NOT_CROWDED, Draft, exposure, replace_voter
+from cluster.shard.placement.domains import Crowding
+from cluster.shard.placement.draft import Draft, replace_voter
 from cluster.shard.placement.leaders import leave_replica
 from cluster.shard.placement.plan import Cause, State
 from cluster.shard.placement.view import Liveness, ShardReport
@@ -196,7 +197,7 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
     return Repair(shard, Cause.LEAVING, leaving, False, None, why)
 
 
-def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bool, bool, tuple[int, int], bool, int, NodeId]:
+def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bool, bool, Crowding, bool, int, NodeId]:
     """Return the sort key for choosing among excess voters. The lowest is removed."""
     view = draft.view.nodes.get(voter)
     active = view is not None and view.standing is not MembershipState.DECOMMISSIONING
@@ -205,10 +206,10 @@ def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bo
 
 
 def _repair_crowding(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
-    now = draft.crowding(voters)
-    if now == NOT_CROWDED or not draft.improvable(voters):
+    if not draft.improvable(voters):
         return None
 
+    now = draft.crowding(voters)
     learner = _usable_learner(draft, report)
     free = draft.candidates(report, None) + ([learner] if learner is not None else [])
     best = min(
@@ -230,7 +231,7 @@ def _repair_crowding(draft: Draft, shard: ShardId, report: ShardReport, voters: 
     leaving = best[-1]
     if not _safe(draft, voters, leaving, free[0]):
         return None
-    what = "zone" if best[0][0] < now[0] else "host"
+    what = draft.domains.improved_level(now, best[0])
     return Repair(shard, Cause.SPREAD, leaving, True, learner, f"two voters share a {what}")
 
 
@@ -243,12 +244,14 @@ def _replace_decommissioning(draft: Draft, shard: ShardId, report: ShardReport, 
 
 
 def _repair_exposure(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
-    """Change the number of voters if one zone or host has half of them, and no exchange helps.
+    """Change the number of voters if one failure domain has half of them, and no exchange helps.
 
     Four voters on three hosts depend on one of the hosts, while five or three do not. The number stays within `_voters_wanted`.
     """
+    if draft.awaits_regions:
+        return None
     fewest, most = _voters_wanted(draft, shard)
-    why = f"one zone or host has at least half of its {len(voters)} voters"
+    why = f"one failure domain has at least half of its {len(voters)} voters"
 
     if len(voters) < most:
         helpful = [node for node in draft.targets if node not in voters and _separates(draft, report, None, node)]
@@ -291,11 +294,11 @@ def _still_best(draft: Draft, report: ShardReport, repair: Repair, free: list[No
 
 
 def _less_exposed(draft: Draft, voters: tuple[NodeId, ...], than: tuple[NodeId, ...]) -> bool:
-    return exposure(draft.view.nodes, voters) < exposure(draft.view.nodes, than)
+    return draft.domains.exposure(voters) < draft.domains.exposure(than)
 
 
 def _separates(draft: Draft, report: ShardReport, leaving: NodeId | None, joining: NodeId) -> bool:
-    """Return whether a move makes a shard less dependent on single zones or hosts."""
+    """Return whether a move makes a shard less dependent on single failure domains."""
     voters = report.voters
     if leaving is None:
         return _less_exposed(draft, (*voters, joining), voters)

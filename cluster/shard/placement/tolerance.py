@@ -2,7 +2,7 @@
 
 A shard needs a majority of its voters, and in joint consensus a majority of both the old and the new voters. It thus has one or
 two sets of nodes, and loses its quorum exactly when one set loses more nodes than it can spare. The failures considered are
-those of arbitrary nodes, and of a whole zone or host.
+those of arbitrary nodes, and of a whole region, zone or host.
 
 The results are exact. Each distinct set is evaluated once, and thousands of shards share only a few sets.
 """
@@ -23,7 +23,7 @@ TOLERANT_VOTERS_MIN = 3
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The effect on shard quorums if a whole failure domain (a zone or a host) goes down.
+    """The effect on shard quorums if a whole failure domain (a region, zone or host) goes down.
 
     failures_tolerated: the largest number of nodes in this domain that can fail without stopping a shard, whichever nodes they
     are.
@@ -77,7 +77,7 @@ class Tolerance:
         return {shard: why for shard, why in self._stopped_without(frozenset(nodes)).items() if shard not in stopped}
 
     def domain_losses(self, domains: Mapping[NodeId, str]) -> list[Loss]:
-        """Return the effect of losing each failure domain, sorted by name. `domains` maps nodes to zones or hosts, or to ""."""
+        """Return the effect of losing each failure domain, sorted by name. `domains` maps nodes to their domains, or to ""."""
         nodes: dict[str, list[NodeId]] = {}
         for node, domain in sorted(domains.items()):
             if domain:

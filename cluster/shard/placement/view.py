@@ -15,6 +15,7 @@ from cluster.shard.map.map import Shard, Split
 from cluster.shard.map.nodes import MembershipState, PlacementSettings
 from cluster.shard.messages.placement import Callers, Weight
 from cluster.shard.placement.clocks import CLOCK_OFF_MS_MAX
+from cluster.shard.placement.domains import Labels
 from cluster.shard.placement.move import ConfigurationStatus
 
 
@@ -43,7 +44,7 @@ class NodeView:
     """The placement controller's view of one node.
 
     since_ms: when its liveness last changed.
-    zone, host: its labels, or empty.
+    region, zone, host: its labels, or empty.
     full: whether its disk is too full to accept commands.
     clock_ahead_ms: how far its clock is ahead of the controller's clock. None if the offset is unknown, or if all clocks agree.
     labels_known: false for a node of a new cluster that was listed without a zone and has not registered yet.
@@ -58,6 +59,12 @@ class NodeView:
     full: bool = False
     clock_ahead_ms: float | None = None
     labels_known: bool = True
+    region: str = ""
+
+    @property
+    def labels(self) -> Labels:
+        """Its region, zone and host."""
+        return Labels(self.region, self.zone, self.host)
 
     @property
     def clock_differs(self) -> bool | None:

@@ -34,6 +34,7 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
     """The identity, addresses and labels that a node reports when it registers.
 
     directory: the ID of its data directory, in hexadecimal. It is empty only in a new cluster's bootstrap list.
+    region: sent only with log version 9.
     """
 
     node: str
@@ -44,6 +45,7 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
     client_port: Port
     host_label: Label = ""
     zone: Label = ""
+    region: Label | UnsetType = UNSET
 
     def node_at(self, now_ms: int) -> RegisteredNode:
         """Return the node in its stored form."""
@@ -58,6 +60,7 @@ class Registration(Struct, forbid_unknown_fields=True, frozen=True):
             self.host_label,
             self.zone,
             now_ms,
+            "" if self.region is UNSET else self.region,
         )
 
 

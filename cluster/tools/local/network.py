@@ -34,7 +34,7 @@ class Relayed:
             f"--gossip-port={self.gossip_port}",
             f"--advertise-peer-port={advertised_peer_port}",
             f"--advertise-gossip-port={advertised_gossip_port}",
-            *([f"--labels=zone={self.region}"] if self.region else []),
+            *([f"--labels=region={self.region}"] if self.region else []),
         ]
 
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.documents.stored_formats.releases import MUST_BE_DEPLOYED
-from cluster.foundation.humanize import counted, duration, moment, numbers, size
+from cluster.foundation.humanize import counted, duration, moment, natural_order, numbers, size
 from cluster.foundation.suggestions import moot
-from cluster.ids import SYSTEM_SHARD
+from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.tools.rpc.progress import combine, describe
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
@@ -60,6 +60,7 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
         *outages(model),
         *_vitals(model),
         *_redundancy(model),
+        *_labels(model),
         *_stored_data(model),
         *_report_deleted_logs(data, now_ms),
         *_secrets(data),
@@ -103,6 +104,30 @@ def _redundancy(model: ClusterModel) -> Iterator[Finding]:
         if host not in misplaced:
             text = f"{numbers(sorted(shared))}: all copies are on host {host}, so they are no protection against losing it"
             yield finding("note", "one_host", text, "to survive that, run nodes on three machines: moot node invite")
+
+
+def _labels(model: ClusterModel) -> Iterator[Finding]:
+    """Report region labels that are missing, or that the measured distances contradict."""
+    if unlabeled := sorted(model.domains.without_region, key=natural_order):
+        text = f"{', '.join(unlabeled)}: no region label, unlike the other nodes, so replicas are neither spread nor rebalanced"
+        yield finding("warning", "labels", text, "restart each with its region in the setting `labels`")
+    elif regions := model.members("region"):
+        for region, nodes in regions.items():
+            parts = [part for site in model.sites if (part := [node for node in site if node in nodes])]
+            if len(parts) > 1:
+                text = f"region {region} has nodes that are far apart ({_list_sites(parts)}), so its label is probably wrong"
+                yield finding("warning", "labels", text, "compare `moot nodes --round-trips`, and correct the setting `labels`")
+    elif len(model.sites) > 1 and (model.members("zone") or not model.is_local):
+        text = f"the nodes are far apart ({_list_sites(model.sites)}), but have no region label"
+        remedy = "add each node's region to the setting `labels`, and restart them one at a time; finish any upgrade first"
+        risks = [(site, shards) for site in model.sites if len(site) > 1 and (shards := model.tolerance.without(site))]
+        for site, shards in risks[:1]:
+            text += f"; losing {' '.join(site)} together would stop {numbers(sorted(shards))}"
+        yield finding("warning" if risks else "note", "labels", text, remedy)
+
+
+def _list_sites(sites: list[list[NodeId]]) -> str:
+    return "; ".join(" ".join(site) for site in sites)
 
 
 def _stored_data(model: ClusterModel) -> Iterator[Finding]:

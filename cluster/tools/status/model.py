@@ -9,15 +9,19 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from functools import cached_property
+from itertools import chain
 from typing import Final
 
 from cluster.foundation.humanize import natural_order
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, is_router
+from cluster.shard.placement.domains import FailureDomains, Labels
 from cluster.shard.placement.tolerance import Tolerance, Voters
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.blocked_shards import blocked_remedies
 
 LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
+DISTANT_MS: Final = 10
+"""Nodes with such a round trip are in different regions. The zones of one region are a few milliseconds apart."""
 _RUNNING_KINDS: Final = frozenset({"parked", "split"})
 """The kinds of halt in which the replica still serves its other documents."""
 
@@ -126,7 +130,7 @@ class ClusterModel:
         """Return the shards that have a voter on one of these nodes."""
         return {shard for shard, halves in self.voters.items() if any(half & nodes for half in halves)}
 
-    # -- hosts and zones ---------------------------------------------------------------------------------------------
+    # -- failure domains ---------------------------------------------------------------------------------------------
 
     def hosts(self, nodes: Iterable[NodeId]) -> list[tuple[str, list[NodeId]]]:
         """Group nodes by their host label. A node without one is a group of its own, with an empty label."""
@@ -136,14 +140,45 @@ class ClusterModel:
             groups.setdefault((host, "" if host else node), []).append(node)
         return [(host, there) for (host, _), there in groups.items()]
 
+    @cached_property
+    def domains(self) -> FailureDomains:
+        """The failure domains that the labels describe."""
+        return FailureDomains({node: Labels(**row["labels"]) for node, row in self.nodes.items()}, self.alive)
+
+    def members(self, level: str) -> dict[str, list[NodeId]]:
+        """Return the nodes of each region or zone."""
+        names = self.domains.known_levels.get(level, {})
+        found: dict[str, list[NodeId]] = {}
+        for node in sorted(names, key=natural_order):
+            if names[node]:
+                found.setdefault(names[node], []).append(node)
+        return found
+
     @property
-    def lost_zones(self) -> list[tuple[str, list[NodeId]]]:
-        """The zones whose nodes are all down or silent, each with its nodes."""
-        zones: dict[str, list[NodeId]] = {}
-        for node in sorted(self.nodes, key=natural_order):
-            zones.setdefault(self.nodes[node]["labels"].get("zone", ""), []).append(node)
+    def lost_domains(self) -> list[tuple[str, list[NodeId]]]:
+        """The regions and then the zones whose nodes are all down or silent, each with its nodes."""
         absent = self.absent
-        return [(zone, there) for zone, there in zones.items() if zone and absent.issuperset(there)]
+        return [
+            (f"{level} {name}", there)
+            for level in ("region", "zone")
+            for name, there in self.members(level).items()
+            if absent.issuperset(there)
+        ]
+
+    @cached_property
+    def sites(self) -> list[list[NodeId]]:
+        """The responding nodes, grouped so that any two nodes of different groups have measured that they are distant."""
+        sites: list[list[NodeId]] = []
+        for node in sorted(self.alive - self.silent):
+            near = [site for site in sites if not all(self._are_distant(node, other) for other in site)]
+            sites = [site for site in sites if site not in near]
+            sites.append(sorted(chain([node], *near), key=natural_order))
+        return sorted(sites, key=lambda site: natural_order(site[0]))
+
+    def _are_distant(self, one: NodeId, other: NodeId) -> bool:
+        """Return whether both nodes say so. Load only adds to a round trip, so the lower measurement is the better one."""
+        both_ms = [self.nodes[node].get("distances_ms", {}).get(peer, 0) for node, peer in ((one, other), (other, one))]
+        return bool(min(both_ms) >= DISTANT_MS)
 
     @property
     def cuts(self) -> dict[str, list[NodeId]]:

@@ -55,12 +55,12 @@ def _cuts(model: ClusterModel) -> Iterator[Finding]:
 
 
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
-    """Report the nodes that are down or silent. A zone or host whose nodes are all down for no known reason is one finding."""
+    """Report the nodes that are down or silent. A domain whose nodes are all down for no known reason is one finding."""
     absent = model.absent
     remaining = {node for node, row in model.nodes.items() if not row.get("cut") or row["process"] != "running"}
-    for zone, nodes in model.lost_zones:
+    for domain, nodes in model.lost_domains:
         if remaining.issuperset(nodes) and not any(_explain_absence(model, node) for node in nodes):
-            yield _report_lost_zone(model, zone, nodes)
+            yield _report_lost_domain(model, domain, nodes)
             remaining.difference_update(nodes)
     for host, nodes in model.hosts(remaining):
         explained = {node: _explain_absence(model, node) for node in nodes if node in absent}
@@ -73,11 +73,11 @@ def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
         yield _error("node", f"{address} does not answer", "check the address against moot nodes")
 
 
-def _report_lost_zone(model: ClusterModel, zone: str, nodes: Sequence[NodeId]) -> Finding:
+def _report_lost_domain(model: ClusterModel, domain: str, nodes: Sequence[NodeId]) -> Finding:
     if len(nodes) > 1:
-        text = _describe_loss(model, f"zone {zone}", nodes)
-    else:  # one node is no evidence that its whole zone has failed
-        text = f"{_absence(model.nodes[nodes[0]])}, and zone {zone} has no other node"
+        text = _describe_loss(model, domain, nodes)
+    else:  # one node is no evidence that its whole region or zone has failed
+        text = f"{_absence(model.nodes[nodes[0]])}, and {domain} has no other node"
     return _error("node", text, remedies.for_down_nodes(model, nodes))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cluster.foundation.humanize import counted, natural_order, numbers
+from cluster.shard.placement.domains import Labels
 from cluster.tools.rpc.rows import Row
 from cluster.tools.status.finding import Finding
 from cluster.tools.status.findings import SLOW, findings
@@ -79,9 +80,9 @@ def _tolerance(model: ClusterModel) -> str:
 
 
 def _failure_domains(model: ClusterModel) -> list[Row]:
-    """Return the rows for the zones, followed by those for the hosts."""
+    """Return the rows from the widest domains to the narrowest."""
     rows = [_domain_row(model, row) for row in model.data["failure_domains"]]
-    return sorted(rows, key=lambda row: (row["label"] == "host", natural_order(row["name"])))
+    return sorted(rows, key=lambda row: (Labels._fields.index(row["label"]), natural_order(row["name"])))
 
 
 def _domain_row(model: ClusterModel, reported: Row) -> Row:

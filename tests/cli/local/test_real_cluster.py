@@ -77,7 +77,7 @@ def test_a_secure_cluster_keeps_its_regions_but_not_its_cuts(typed):
 
     assert typed("up --detach --nodes 4")["started"] == ["n1", "n2", "n3", "r1", "n4"]
     rows = nodes_when(typed, n2="alive", n4="alive")
-    assert [row["labels"]["zone"] for row in rows.values()] == list("abca")
+    assert [row["labels"]["region"] for row in rows.values()] == list("abca")
     assert typed("doc send counter/c add")["answer"] == 2
     assert until(lambda: nodes_when(typed)["n1"]["round_trips_us"].get("n3")) >= 60_000
 

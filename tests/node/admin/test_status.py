@@ -108,7 +108,7 @@ def test_a_node_measures_itself_and_a_missing_report_is_not_zero(tmp_path: Path)
 async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
     """What GetStatus answers at a simulated node. Gossip takes all nodes for alive."""
     tags = SimpleNamespace(host="", zone="")
-    nodes = [SimpleNamespace(node=name, state=State.ALIVE, tags=tags) for name in node.world.nodes]
+    nodes = [SimpleNamespace(node=name, state=State.ALIVE, tags=tags, registered=None) for name in node.world.nodes]
     told: dict[str, Any] = {
         "cluster_id": "",
         "started_ms": 0.0,

@@ -49,6 +49,12 @@ def test_unused_fields_are_encoded_as_in_the_first_release() -> None:
     assert SpaceSettings("s").encodable() == ("s", None, None, None, None, ())
 
 
+def test_a_node_is_encoded_as_in_the_previous_release_unless_it_has_a_region() -> None:
+    metadata = ClusterMetadata(nodes=(NODES[0], msgspec.structs.replace(NODES[1], region="eu")))
+    assert [row[7:] for row in msgspec.msgpack.decode(metadata.encode())[4]] == [["h1", "", 0], ["h2", "", 0, "eu"]]
+    assert msgspec.msgpack.decode(metadata.encode(), type=ClusterMetadata) == metadata
+
+
 def test_hosts_are_expected_if_there_are_several_or_a_restore_is_not_released() -> None:
     for count, held in product(range(4), [HeldAlarms(), HeldAlarms(1), HeldAlarms(1, 1)]):
         nodes = (*NODES[:count], msgspec.structs.replace(NODES[3], host_label=""))

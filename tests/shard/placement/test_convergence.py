@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.map.nodes import MembershipState
-from cluster.shard.placement.draft import crowding, replace_voter
+from cluster.shard.placement.domains import FailureDomains
+from cluster.shard.placement.draft import replace_voter
 from cluster.shard.placement.view import Liveness
 from tests.seeds import stride
 from tests.shard.placement.executor import Executor, made, nodes
@@ -83,14 +84,15 @@ def test_at_the_fixpoint_no_single_swap_would_improve_the_spread(cluster: Execut
         for node, view in cluster.nodes.items()
         if view.liveness is Liveness.ALIVE and view.standing is MembershipState.ACTIVE and not view.full
     ]
+    crowding = FailureDomains({node: view.labels for node, view in cluster.nodes.items()}, able).crowding
     for shard in cluster.shards.values():
         if shard.leader is None or any(cluster.away(voter) for voter in shard.voters):
             continue
-        now = crowding(cluster.nodes, shard.voters)
+        now = crowding(shard.voters)
         for leaving in shard.voters:
             for joining in able:
                 if joining not in shard.voters:
-                    assert crowding(cluster.nodes, replace_voter(shard.voters, leaving, joining)) >= now
+                    assert crowding(replace_voter(shard.voters, leaving, joining)) >= now
 
 
 @pytest.mark.extended

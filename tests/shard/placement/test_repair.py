@@ -8,12 +8,11 @@ from dataclasses import replace
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.shard.placement.draft import crowding, exposure
 from cluster.shard.placement.move import CATCH_UP_ENTRIES, Action, next_replacement
 from cluster.shard.placement.plan import Cause, Move
 from cluster.shard.placement.repair import find_repair, order_repair
 from tests.seeds import chance
-from tests.shard.placement.executor import RULES, nodes
+from tests.shard.placement.executor import RULES
 from tests.shard.placement.views import draft_of, report
 
 LAG_MAX = RULES.catch_up_entries
@@ -171,8 +170,8 @@ def test_a_removed_node_is_away_and_gets_nothing() -> None:
     ],
 )
 def test_hosts_are_identified_within_their_zone(zones, hosts, pairs, exposed) -> None:
-    views = nodes("abcd", zones, hosts)
-    assert (crowding(views, "xabcd"), exposure(views, tuple("abcd"))) == (pairs, exposed)
+    domains = draft_of([], "abcd", zones=zones, hosts=hosts).domains
+    assert (domains.crowding("xabcd"), domains.exposure("abcd")) == ((0, *pairs), (True, *exposed))
 
 
 @pytest.mark.parametrize(

@@ -137,6 +137,49 @@ def test_a_zone_is_named_only_if_none_of_its_nodes_is_left(zones, text):
     assert [each["text"] for each in causes_in_zones(["", "", "dead", ""], "abcd", zones)] == [text]
 
 
+def findings_with(labels, sites="", faults=None, hosts="abcd", one_way=False):
+    """Diagnose four nodes with labels such as `eu/a`. Nodes with different letters in `sites` are 30 ms apart."""
+    data = status_of(faults or [""] * 4, hosts)
+    for at, (row, path) in enumerate(zip(data["nodes"], labels.split(), strict=True)):
+        row["labels"] |= zip(("region", "zone"), path.split("/"), strict=True)
+        far = [other for other, site in enumerate(sites) if site != sites[at] and not (one_way and other < at)]
+        row["distances_ms"] = {f"n{other + 1}": 30 for other in far}
+    found = diagnose(data, 0, whole=not faults)["findings"]
+    return [f"{each['severity']}: {each['text']}" for each in found if each["about"] in ("labels", "node")]
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [
+        ("eu/a ap/a us/a us/b", ["error: region us (n3, n4) is down"]),
+        ("eu/a us/b us/a us/a", ["error: zone us/a (n3, n4) is down"]),
+    ],
+)
+def test_an_outage_is_named_after_the_widest_domain_that_it_covers(labels, expected):
+    assert findings_with(labels, faults=["", "", "dead", "dead"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("labels", "sites", "expected"),
+    [
+        ("/a /b /c /d", "xxxx", ""),
+        ("/a /b /c /d", "xxyz", "warning: the nodes are far apart (n1 n2; n3; n4), but have no region label; losing n1 n2 tog"),
+        ("/a /b /c /a", "xyzx", "note: the nodes are far apart (n1 n4; n2; n3), but have no region label"),
+        ("eu/a us/a ap/a eu/b", "xyzx", ""),
+        ("eu/a us/a ap/a eu/b", "xxxx", ""),
+        ("eu/a us/a ap/a eu/b", "xyzy", "warning: region eu has nodes that are far apart (n1; n4)"),
+        ("eu/a us/a ap/a /b", "xyzx", "warning: n4: no region label"),
+    ],
+)
+def test_labels_are_compared_with_the_measured_distances(labels, sites, expected):
+    assert [each[: len(expected)] for each in findings_with(labels, sites)] == [expected] * bool(expected)
+
+
+def test_load_is_not_mistaken_for_distance():
+    assert not findings_with("/a /b /c /d", "xxyz", one_way=True)
+    assert not findings_with("/ / / /", "xxyz", hosts="    ")
+
+
 @pytest.mark.parametrize(
     ("hosts", "exception", "topics"),
     [

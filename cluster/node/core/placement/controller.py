@@ -255,6 +255,7 @@ class ControllerRunner:
                     registered.node in full,
                     ahead_ms.get(registered.node),
                     labels_known=bool(registered.directory or registered.zone),
+                    region=registered.region,
                 )
         return views
 

@@ -89,7 +89,7 @@ function showNodes() {
   const rates = last?.nodes ?? {};
   const releases = new Set(status.nodes.map((node) => node.version));
   const pythons = new Set(status.nodes.map((node) => node.python_version).filter(Boolean));
-  const zones = status.nodes.some((node) => node.labels.zone);
+  const labels = ["region", "zone"].filter((label) => status.nodes.some((node) => node.labels[label]));
   const number = { number: true };
   const work = Object.fromEntries(status.busy.nodes.map((each) => [each.name, each]));
   const lately = (field, shown) => (node) => (work[node.node_id] ? shown(work[node.node_id][field]) ?? "–" : null);
@@ -110,7 +110,7 @@ function showNodes() {
     ["gateway", (node) => node.gateway_address],
     ["", (node) => make("button", { type: "button", className: "changes link", onclick: () => offerDrain(node) }, drained(node) ? "undrain" : "drain")],
   ];
-  if (zones) columns.splice(1, 0, ["zone", (node) => node.labels.zone ?? ""]);
+  columns.splice(1, 0, ...labels.map((label) => [label, (node) => node.labels[label] ?? ""]));
   if (releases.size > 1) columns.push(["release", (node) => node.version]);
   if (pythons.size > 1) columns.push(["Python", (node) => node.python_version]);
   const silent = Object.entries(last?.silent ?? {});
