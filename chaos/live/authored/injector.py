@@ -75,7 +75,7 @@ class Injector:
         self._records[number] = Fault(what=str(fault), nodes=list(named), began_s=self._findings.now_s)
         self._on[number] = self._begun[number] = resolve(fault, nodes, leaders)
         if number in await self._tested.fail(self._on):
-            self._causes[number] = "no node confirmed it"
+            self._causes[number] = "it reached no node or connection"
 
     async def _heal(self, numbers: list[int]) -> None:
         for number in numbers:

@@ -123,14 +123,15 @@ class Relay:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def reset(self, ways: Iterable[DirectedLink]) -> None:
-        """Reset the connections on these links."""
+    def reset(self, ways: Iterable[DirectedLink]) -> bool:
+        """Reset the connections on these links. Returns whether there were any."""
         broken = set(ways)
-        for connection in self._connections.values():
-            if connection.way in broken:
-                for writer in [each for each in connection.writers if not each.is_closing()]:
-                    writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, AT_ONCE)
-                    writer.transport.abort()
+        connections = [each for each in self._connections.values() if each.way in broken]
+        writers = [writer for each in connections for writer in each.writers if not writer.is_closing()]
+        for writer in writers:
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, AT_ONCE)
+            writer.transport.abort()
+        return bool(writers)
 
     async def listen(self, port: int, target_port: int, find_route: FindRoute) -> asyncio.Server:
         """Relay the connections to `port`, or to a free port if it is 0, to `target_port`. The caller closes the server."""

@@ -59,11 +59,11 @@ class TemporaryCluster:
     async def fail(self, on: Mapping[int, ActiveFault]) -> list[int]:
         """See TestedCluster. All nodes are updated concurrently."""
         self._network.change(links_of((each.fault, each.ways) for each in on.values()))
-        for number in {number for number, each in on.items() if each.fault.kind == "reset"} - self._reset:
-            self._reset.add(number)
-            self._network.reset(on[number].ways)
+        resets = {number for number, each in on.items() if each.fault.reset} - self._reset
+        self._reset |= resets
+        missed = [number for number in sorted(resets) if not self._network.reset(on[number].ways)]
         await asyncio.gather(*(self._bring(node, on) for node in self._live.nodes))
-        return []
+        return missed
 
     async def _bring(self, node: LocalNode, on: Mapping[int, ActiveFault]) -> None:
         kinds = {each.fault.kind for each in on.values() if node.node_id in each.nodes}

@@ -94,10 +94,8 @@ def live(
     if schedule is not None and (seconds is not None or write is not None):
         raise WrongUsage("--schedule cannot be combined with --seconds or --write", next_step="omit --seconds and --write")
     context = context or global_target().context
-    if context and declaration.is_world:
-        raise WrongUsage("a test of a World must start its own cluster", next_step="omit --context")
-    if context and declaration.later:
-        raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
+    if context and (declaration.later or declaration.is_world):
+        raise WrongUsage("a test with `later`, or of a World, must start its own cluster", next_step="omit --context")
 
     topology = None
     if regions or bandwidth is not None:

@@ -53,7 +53,7 @@ async def test_a_fault_without_a_target_does_not_count() -> None:
     for options, cause in (
         ({"leader": ""}, "no leader was known"),
         ({"leader": "n1"}, "its target includes no link between two nodes"),
-        ({"leader": "n2", "missed": (0,)}, "no node confirmed it"),
+        ({"leader": "n2", "missed": (0,)}, "it reached no node or connection"),
     ):
         injector = await injected(fault, **options)
         assert (injector.faults, injector.futile) == ([], [f"`cut leader > n1` at 1 s had no effect: {cause}"])
