@@ -18,6 +18,7 @@ from cluster.foundation.command_errors import CommandFailed, Exit, Refused, Wron
 from cluster.foundation.python_support import require_supported_python
 from cluster.foundation.suggestions import moot
 from cluster.tools.local.local_cluster import LocalCluster, LocalNode
+from cluster.tools.status.outages import describe_cut
 
 NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1, or a router such as r1.", metavar="NODE")]
 
@@ -115,7 +116,7 @@ def cut(
         network.cuts[name] = inside
     update_relay(local)
     if_json({"cut": name, "nodes": inside})
-    say(f"{_describe(name, inside)} is cut off", hint=f"`{moot('heal')}` reconnects it")
+    say(f"{describe_cut(name, inside)} is cut off", hint=f"`{moot('heal')}` reconnects it")
 
 
 def _find_target(local: LocalCluster, name: str) -> tuple[str, list[str]]:
@@ -150,7 +151,9 @@ def _check_affects_link(local: LocalCluster, name: str, inside: list[str]) -> No
     elif running.isdisjoint(inside):
         why = "it is not running"
     raise CommandFailed(
-        f"cutting off {_describe(name, inside)} would affect no link: {why}", state="nothing changed", next_step="moot status"
+        f"cutting off {describe_cut(name, inside)} would affect no link: {why}",
+        state="nothing changed",
+        next_step="moot status",
     )
 
 
@@ -181,10 +184,6 @@ def _start_and_wait(local: LocalCluster, servers: list[LocalNode], timeout_s: fl
             run(wait_until_back(local, server, timeout_s))
     finally:
         resume_supervisor(local)
-
-
-def _describe(name: str, inside: list[str]) -> str:
-    return name if inside == [name] else f"region {name} ({', '.join(inside)})"
 
 
 @command
@@ -218,4 +217,4 @@ def heal(
             run(wait_until_back(local, server, timeout))
     if_json({"healed": list(healed)})
     for each, inside in healed.items():
-        say(f"{_describe(each, inside)} is reconnected")
+        say(f"{describe_cut(each, inside)} is reconnected")

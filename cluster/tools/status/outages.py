@@ -50,8 +50,12 @@ def _error(about: str, text: str, next_step: str = "") -> Finding:
 def _cuts(model: ClusterModel) -> Iterator[Finding]:
     """Report what `moot cut` has cut off, even before the other nodes notice."""
     for name, nodes in model.cuts.items():
-        what = name if nodes == [name] else f"region {name} ({', '.join(nodes)})"
-        yield _error("cut", f"{what} is cut off from the other nodes", moot("heal", name))
+        yield _error("cut", f"{describe_cut(name, nodes)} is cut off from the other nodes", moot("heal", name))
+
+
+def describe_cut(name: str, servers: Sequence[str]) -> str:
+    """Describe the node or region that a cut isolates."""
+    return name if name in servers else f"region {name} ({', '.join(servers)})"
 
 
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
