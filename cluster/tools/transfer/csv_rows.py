@@ -148,7 +148,7 @@ class CsvRows:
         if stripped == columns:
             self._notes.setdefault("repetitions of the header are skipped", number)
             return None
-        if _RULE.fullmatch(raw) and ("---" in raw or "===" in raw):
+        if ("---" in raw or "===" in raw) and _RULE.fullmatch(raw):
             self._notes.setdefault("rules across the table are skipped", number)
             return None
 

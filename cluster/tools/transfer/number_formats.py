@@ -32,7 +32,7 @@ _TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | str.mak
 
 def currency_of(text: str) -> str:
     """Return the currency symbols and codes in a cell."""
-    codes = "".join(_CURRENCY_CODE.findall(text))
+    codes = "".join(_CURRENCY_CODE.findall(text)) if text.isupper() else ""
     if text.isascii():
         return codes + "$" * text.count("$")
     return codes + "".join(each for each in text if unicodedata.category(each) == "Sc")
@@ -49,7 +49,7 @@ def number(text: str, separator: Convention, sample: str) -> Decimal:
         return Decimal(text)
     plain = text.translate(_TO_ASCII)
     currency = currency_of(plain)
-    if len(currency) == 1 or _CURRENCY_CODE.fullmatch(currency):
+    if currency and (len(currency) == 1 or _CURRENCY_CODE.fullmatch(currency)):
         before, after = map(str.strip, plain.split(currency))
         if not (re.search(r"\d", before) and re.search(r"\d", after)):
             plain = "0" if before + after == "-" else before + after  # accounting formats show zero as a dash
@@ -60,7 +60,7 @@ def number(text: str, separator: Convention, sample: str) -> Decimal:
         uniform = re.sub(rf"(?!\{each})[.,'\s]", " ", plain) if separator.given else plain
         if grouped := _GROUPED[each].fullmatch(uniform):
             digits = uniform.replace(grouped[1], "")
-        elif each == "." and _LAKHS.fullmatch(plain):
+        elif each == "." and "," in plain and _LAKHS.fullmatch(plain):
             digits = plain.replace(",", "")
         elif separator.given or each == "." or "." not in plain:
             digits = plain

@@ -20,6 +20,10 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECONDS: Final = {"s": 1_000_000, "ms": 1_000}
 _CLEARLY_MILLISECONDS: Final = (3 * 10**11, 10**13)
 """The years 1979 to 2286. Other numbers could be seconds, or digits such as 203001311200."""
+_ISO_8601: Final = re.compile(
+    r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d(?::[0-5]\d)?)?)?", re.ASCII
+)
+"""The most common form. `fromisoformat` reads it fast, but overlooks parts of other text, such as PM after a fraction."""
 _DIGITS_OF_DATE: Final = re.compile(r"(19|20)\d{6}", re.ASCII)
 _NUMERIC: Final = re.compile(r"(\d{4}|\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d?)", re.ASCII)
 _NAMED_WITH_SHORT_YEAR: Final = re.compile(r"(\d\d?[-/ ][A-Z]+[-/ ]|[A-Z]+ \d\d?, )(\d\d)", re.ASCII)
@@ -125,6 +129,9 @@ def _as_written(value: RawTime, conventions: Conventions, sample: str) -> _Writt
         return _Written(value)
     if not isinstance(value, str):
         return _Written(_unix(value, conventions.unix_time))
+    if _ISO_8601.fullmatch(value):
+        with suppress(ValueError):
+            return _Written(datetime.fromisoformat(value))
 
     text = " ".join(value.upper().split())
     if PLAIN_NUMBER.fullmatch(text):

@@ -36,6 +36,7 @@ WITH_OFFSET = {
     "Go, monotonic": "{t:%Y-%m-%d %H:%M:%S.%f %z %Z} m=+0.000012345",
     "Java ZonedDateTime": "{t:%Y-%m-%dT%H:%M:%S.%f}{offset}[{t.tzinfo}]",
     "Java ZonedDateTime, UTC": "{utc:%Y-%m-%dT%H:%M:%S}Z[UTC]",
+    "RFC 3339": "{t:%Y-%m-%d %H:%M:%S.%f}{offset}",
     "Java Instant": "{utc:%Y-%m-%dT%H:%M:%S.%f}789Z",
     "Java Date, UTC": "{utc:%a %b %d %H:%M:%S UTC %Y}",
     "Java Date, unnamed zone": "{t:%a %b %d %H:%M:%S} GMT{offset} {t:%Y}",
