@@ -1,5 +1,7 @@
 """Dual-stack sockets: a listener on `::` also accepts IPv4, which Python's servers disable.
 
+On a machine without IPv6, `::` means `0.0.0.0`, so that one configuration works everywhere.
+
 Invariant: IPv4-mapped addresses (`::ffff:192.0.2.1`) never leave the code that reads them from a socket. Limits, loopback
 checks and logs therefore see the same address on any listener.
 """
@@ -25,6 +27,13 @@ def is_dual_stack(host: str) -> bool:
     return ":" in host and not host.strip("0:")
 
 
+def bindable_host(host: str) -> str:
+    """Return the host to bind in order to listen on this one."""
+    if is_dual_stack(host) and not socket.has_dualstack_ipv6():
+        return "0.0.0.0"
+    return host
+
+
 def unmap_address(address: Any) -> tuple[str, int] | None:
     """Return the host and port of a socket address, with IPv4 in its usual form, or None if it is not an IP address."""
     if not isinstance(address, tuple):
@@ -46,6 +55,7 @@ async def create_server(
 ) -> asyncio.Server:
     """Like the event loop's `create_server`, but dual-stack on `::`. Raises OSError. If cancelled, it keeps no port."""
     loop = asyncio.get_running_loop()
+    host = bindable_host(host)
     # asyncio suspends after it starts serving, and a cancellation there would lose the server before anything can close it.
     if is_dual_stack(host):
         server = await loop.create_server(protocol, sock=bind_tcp(host, port, reuse_port), start_serving=False, **options)
@@ -75,8 +85,8 @@ def bind_both(unbound: socket.socket, host: str, port: int) -> None:
 
 
 def accepts_both(bound: socket.socket) -> bool:
-    """Whether a socket that `bind_both` has bound also serves IPv4."""
-    return not bound.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
+    """Whether a socket that listens on `::` serves both IPv6 and IPv4."""
+    return bound.family == socket.AF_INET6 and not bound.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
 
 
 def bind_tcp(host: str, port: int, reuse_port: bool) -> socket.socket:

@@ -20,12 +20,13 @@ import struct
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from cluster.foundation.http2.dual_stack import (
     MAPPED_PREFIX,
     accepts_both,
     bind_both,
+    bindable_host,
     create_server,
     is_dual_stack,
     unmap_address,
@@ -440,7 +441,8 @@ class _Resolver:
             _log.info("cannot resolve gossip host %(host)s: %(why)s", log_event("gossip_host_unknown", host=host, why=error))
             self._known[host] = (former, clock_ms() + STREAM_TIMEOUT_MS)
             return
-        family, _, _, _, address = next((each for each in found if each[0] == socket.AF_INET6), found[0])
+        over_ipv6 = (each for each in found if each[0] == socket.AF_INET6 and _has_ipv6_route(each[4]))
+        family, _, _, _, address = next(over_ipv6, found[0])
         self._known[host] = (self._destination(family, cast(str, address[0])), clock_ms() + RESOLVED_MS)
 
     def _destination(self, family: int, address: str) -> str | None:
@@ -453,6 +455,7 @@ class _Resolver:
 
 async def bind_udp(host: str, port: int) -> socket.socket:
     """Bind a node's UDP gossip socket. Raises OSError if the address is in use."""
+    host = bindable_host(host)
     found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
     family, kind, protocol, _, address = found[0]
     sock = socket.socket(family, kind, protocol)
@@ -466,6 +469,16 @@ async def bind_udp(host: str, port: int) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def _has_ipv6_route(address: tuple[Any, ...]) -> bool:
+    """Whether this machine can send to an IPv6 socket address. Connecting a UDP socket sends nothing."""
+    try:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.connect((address[0], 1, *address[2:]))  # macOS rejects port 0
+    except OSError:
+        return False
+    return True
 
 
 def _family_of(host: str) -> int | None:

@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from cluster.foundation.http2.dual_stack import bind_tcp, is_dual_stack
+from cluster.foundation.http2.dual_stack import bind_tcp, bindable_host, is_dual_stack
 from cluster.foundation.http2.limits import BACKLOG
 from cluster.foundation.http2.server import descriptor_reserve
 from cluster.foundation.http2.server.protocol import ProtocolDetector
@@ -57,6 +57,7 @@ class TlsListener:
 
         shared: see `Http2Server.listen_too`.
         """
+        host = bindable_host(host)
         addresses = await self._server.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         first = len(self._sockets)
         try:
