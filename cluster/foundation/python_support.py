@@ -24,9 +24,12 @@ def require_supported_python() -> None:
 
     Call it before importing rocksdict or zstandard, which are not installed on newer interpreters.
     """
-    if platform.python_implementation() == IMPLEMENTATION and sys.version_info[:2] in VERSIONS:
+    implementation = platform.python_implementation()
+    if "t" in sys.abiflags:  # fibers need greenlet, which is experimental there
+        implementation = f"free-threaded {implementation}"
+    if implementation == IMPLEMENTATION and sys.version_info[:2] in VERSIONS:
         return
-    running = f"{platform.python_implementation()} {platform.python_version()}"
+    running = f"{implementation} {platform.python_version()}"
     oldest, newest = (f"{major}.{minor}" for major, minor in (VERSIONS[0], VERSIONS[-1]))
     supported = f"{IMPLEMENTATION} {oldest} to {newest}"
     raise UnsupportedPython(

@@ -37,6 +37,12 @@ def test_another_implementation_is_rejected(monkeypatch: pytest.MonkeyPatch) -> 
         require_supported_python()
 
 
+def test_a_free_threaded_build_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "abiflags", "td")
+    with pytest.raises(UnsupportedPython, match="this is free-threaded CPython 3"):
+        require_supported_python()
+
+
 @pytest.mark.parametrize("path", ["pyproject.toml", "deploy/moot-client/pyproject.toml"])
 def test_the_packages_have_no_upper_bound(path: str) -> None:
     assert tomllib.loads((ROOT / path).read_text())["project"]["requires-python"] == f">={OLDEST}"
