@@ -15,6 +15,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from tests.project.checkout import ROOT, TRACKED, name_of
+from tests.project.locks import DEMO_LOCK, LOCKS, LOWEST_LOCK, NEWEST_LOCK, lock
 
 PURE = ("documents/", "foundation/session/", "gossip/", "node/core/", "raft/", "router/routing.py", "shard/")
 BUNDLED = ("ai/chat_document.py", "examples/", "node/admin/account.py", "yjs/ydocument.py")
@@ -241,25 +242,7 @@ def project() -> dict[str, dict[str, list[str]]]:
     return document
 
 
-LOCKS = [ROOT / name for name in ("requirements.lock", "deploy/requirements.lock", "docs/site/requirements.lock")]
-DEMO_LOCK = ROOT / "deploy" / "demo.lock"
-
-
-def lock(path: Path = LOCKS[0]) -> dict[str, Version]:
-    """The versions that a file names. Each has the hashes of its files."""
-    versions = {}
-    for line in path.read_text().replace("\\\n", "").splitlines():
-        if line and not line.startswith("#"):
-            named, *hashes = line.split(" --hash=sha256:")
-            requirement = Requirement(named)
-            (pin,) = requirement.specifier
-            assert pin.operator == "==", line
-            assert hashes, line
-            versions[requirement.name] = Version(pin.version)
-    return versions
-
-
-@pytest.mark.parametrize("path", [*LOCKS, DEMO_LOCK], ids=lambda path: str(path.relative_to(ROOT)))
+@pytest.mark.parametrize("path", [*LOCKS, DEMO_LOCK, LOWEST_LOCK, NEWEST_LOCK], ids=lambda path: str(path.relative_to(ROOT)))
 def test_the_lock_file_has_versions_and_no_index_urls(path: Path) -> None:
     assert not re.search(r"://|--(?!hash)|@|\.(com|org|net)\b", path.read_text())
     assert len(lock(path)) > 20
