@@ -8,9 +8,9 @@ x-node: &node
   # Long enough for the node to serve for shutdown_delay_ms (5 s), and then transfer its leaderships.
   stop_grace_period: 35s
   # A node uses at most one core. Limit its memory too, so that runaway document code cannot exhaust the machine.
-  mem_limit: 1g
+  mem_limit: 2560m # see "Limit memory" in README.md
   read_only: true
-  tmpfs: [/tmp]
+  tmpfs: ["/tmp:size=64m"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   secrets: [moot]

@@ -63,6 +63,9 @@ spec:
   serviceName: moot
   replicas: 3
   podManagementPolicy: Parallel # bootstrapping requires a majority of the nodes
+  updateStrategy: # run kubernetes-update.sh, because a rolling update would stop a pod even while another one is down
+    type: OnDelete
+    rollingUpdate: null # removes the defaults of an existing StatefulSet, which Kubernetes rejects with this type
   selector:
     matchLabels: {app: moot, set: moot} # give each additional StatefulSet a different `set`
   template:
@@ -130,13 +133,13 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe: # a rolling update waits until the node has caught up
+          readinessProbe: # updates and drains wait until the node has caught up
             httpGet: {path: /-/ready, port: clients, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
           resources:
             requests: {cpu: 500m, memory: 512Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 2560Mi} # see "Limit memory" in README.md
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -242,7 +245,7 @@ spec:
             timeoutSeconds: 3
           resources:
             requests: {cpu: 250m, memory: 256Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 2560Mi} # see "Limit memory" in README.md
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

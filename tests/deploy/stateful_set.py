@@ -45,10 +45,13 @@ class StatefulSet:
 
     async def create_pods(self, *ordinals):
         for ordinal in ordinals:
-            self._uids[ordinal] = str(uuid4())
-            self.start_container(ordinal)
+            self.start_pod(ordinal, str(uuid4()))
         for ordinal in ordinals:
-            await until(lambda ordinal=ordinal: self._is_ready(ordinal), f"moot-{ordinal} is ready", WITHIN_S)
+            await until(lambda ordinal=ordinal: self.is_ready(ordinal), f"moot-{ordinal} is ready", WITHIN_S)
+
+    def start_pod(self, ordinal, uid):
+        self._uids[ordinal] = uid
+        self.start_container(ordinal)
 
     def delete_pod(self, ordinal):
         container = self._containers.pop(ordinal)
@@ -91,7 +94,7 @@ class StatefulSet:
             variables[f"MOOT_{name}_PORT"] = str(port)
         return environment(**variables, **HASTE)
 
-    async def _is_ready(self, ordinal):
+    async def is_ready(self, ordinal):
         assert self._containers[ordinal].poll() is None, self.log(ordinal)
         path = pod()["containers"][0]["readinessProbe"]["httpGet"]["path"]
         return not await asyncio.to_thread(health.check, f"127.0.0.1:{self._ports[ordinal][0]}", path)

@@ -12,8 +12,11 @@ import pytest
 import yaml
 
 from cluster import health
+from cluster.documents.wasm.engine import compiler
 from cluster.foundation import config
 from cluster.foundation.command_errors import Exit
+from cluster.foundation.http2.dual_stack import is_dual_stack
+from cluster.node.sizing import memory_bytes_max
 from cluster.node.succession import resolve_node
 from cluster.router.http.health import LIVE, READY
 from cluster.router.http_server import KEEP_ALIVE_S
@@ -115,6 +118,30 @@ def test_pods_spread_over_machines_and_zones_and_are_evicted_one_at_a_time(kind:
     (spread,) = template["spec"]["topologySpreadConstraints"]
     assert (spread["topologyKey"], spread["maxSkew"], spread["labelSelector"]) == ("topology.kubernetes.io/zone", 1, selector)
     assert spread["whenUnsatisfiable"] == "ScheduleAnyway", "or no pod starts in a cluster without zones"
+
+
+def test_kubernetes_starts_all_nodes_together_and_restarts_none_by_itself() -> None:
+    """test_kubernetes.py checks the effect with the real controller."""
+    spec = manifest("StatefulSet")["spec"]
+    assert (spec["podManagementPolicy"], spec["updateStrategy"]["type"]) == ("Parallel", "OnDelete")
+
+
+def test_the_image_listens_on_ipv6_and_ipv4() -> None:
+    node = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0"))
+    assert is_dual_stack(node.host)
+    assert is_dual_stack(node.secure_client_host)
+
+
+def test_memory_limits_leave_room_for_the_compiler_and_other_commands() -> None:
+    needed_mib = (memory_bytes_max(DEFAULTS["cache_bytes_max"]) + compiler.DATA_BYTES_MAX) // 2**20 + 512
+    for spec in (pod(), manifest("Deployment", "moot-router")["spec"]["template"]["spec"]):
+        assert spec["containers"][0]["resources"]["limits"]["memory"] == f"{needed_mib}Mi"
+    assert {service["mem_limit"] for service in compose()["services"].values()} == {f"{needed_mib}m"}
+    assert f"a limit of {needed_mib / 1024} GiB" in (DEPLOY / "README.md").read_text()
+
+
+def test_a_killed_compiler_does_not_stop_the_unit() -> None:
+    assert unit()["Service"]["OOMPolicy"] == "continue"
 
 
 def test_the_guide_states_when_nodes_close_idle_connections() -> None:

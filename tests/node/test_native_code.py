@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -130,6 +132,13 @@ async def test_a_machine_without_capacity_for_the_compiler_tries_again(monkeypat
     ended += [-signal.SIGKILL] * 3
     with pytest.raises(UnfitModule, match="this machine cannot compile it"):
         await native_code._compile(b"module", FORMAT)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has an OOM score")
+def test_the_kernel_kills_the_compiler_before_the_node() -> None:
+    program = "from cluster.documents.wasm.engine.compiler import main; main(); print(open('/proc/self/oom_score_adj').read())"
+    done = subprocess.run([sys.executable, "-c", program, str(FORMAT)], input=b"", capture_output=True, timeout=120)
+    assert done.stdout.split() == [b"1000"], done.stderr
 
 
 def fail(*given: object) -> None:

@@ -10,17 +10,23 @@ from __future__ import annotations
 import os
 import resource
 import sys
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 CPU_SECONDS_MAX: Final = 120
 DATA_BYTES_MAX: Final = 1024**3
 NICENESS: Final = 10
 UNFIT: Final = 4
+OOM_SCORE: Final = 1000
+"""If memory runs out, Linux kills this process first. It would otherwise choose the largest one, which is usually the node."""
 
 
 def main() -> int:
     """Compile the module on stdin. The command-line argument is its bundle's format."""
     os.nice(NICENESS)
+    with suppress(OSError):  # only Linux has the file
+        Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE), "ascii")
     resource.setrlimit(resource.RLIMIT_CPU, (CPU_SECONDS_MAX, CPU_SECONDS_MAX + 1))
     resource.setrlimit(resource.RLIMIT_DATA, (DATA_BYTES_MAX, DATA_BYTES_MAX))
     from cluster.documents.wasm.engine import settings
