@@ -38,7 +38,7 @@ Raft and apply:
     transfers.py             exports and imports keep every document and alarm exactly once
     equal_histories.py       replicas that report a complete history have the same rows
     old_history.py           a truncated history stays consistent
-    failure_domains.py       no shard needlessly depends on one host or zone
+    failure_domains.py       no shard needlessly depends on one host, zone or region
     shard_growth.py          a growing cluster gets one data shard per node
     shard_maps.py            every replica owns the keys that the shard map gives it
     deletions.py             every deletion leaves `replication_factor` copies on other disks

@@ -18,9 +18,10 @@ from cluster.node.core import assembly
 from cluster.node.core.peers.liveness import NodeLiveness
 from cluster.shard.map.map import MapState, ShardMap
 from cluster.shard.placement import repair, splits
+from cluster.shard.placement.domains import Labels
 from cluster.shard.placement.draft import Draft
 from cluster.shard.placement.latency import Latencies
-from cluster.shard.placement.view import ShardNodes, ShardReport
+from cluster.shard.placement.view import NodeView, ShardNodes, ShardReport
 
 MUTANTS, mutant = collector()
 
@@ -47,6 +48,11 @@ def _four_nodes(seed: int) -> Scenario:
 )
 def placement_keeps_four_voters(patch: Patch) -> None:
     patch.set(repair, "_repair_exposure", lambda draft, shard, report, voters: None)
+
+
+@mutant("placement ignores the regions of the nodes", episode("status-without-region"), checker="failure domains")
+def placement_ignores_regions(patch: Patch) -> None:
+    patch.set(NodeView, "labels", property(lambda view: Labels("", view.zone, view.host)))
 
 
 @mutant(

@@ -51,9 +51,10 @@ ANSWER_TIMEOUT_S = 2.0
 """The timeout after which a joining node tries another member."""
 
 
-def config_of(name: NodeId, zone: str, host: str = "") -> NodeConfig:
-    """A node's configuration file. Its address is its name; `zone` and `host` are its labels."""
-    return NodeConfig(node_id=name, data_dir=name, host=name, labels={"zone": zone} | ({"host": host} if host else {}))
+def config_of(name: NodeId, zone: str, host: str = "", region: str = "") -> NodeConfig:
+    """A node's configuration file. Its address is its name; the other arguments are its labels."""
+    labels = {label: value for label, value in (("region", region), ("zone", zone), ("host", host)) if value}
+    return NodeConfig(node_id=name, data_dir=name, host=name, labels=labels)
 
 
 def listed(name: NodeId) -> InitialNode:
@@ -77,10 +78,11 @@ class SimulatedMembership:
         keep: Callable[[Nodes], None],
         secrets: SimulatedSecrets | None = None,
         host: str = "",
+        region: str = "",
     ) -> None:
         self._node = node
         self._world = node.world
-        self._config = config_of(node.name, zone, host)
+        self._config = config_of(node.name, zone, host, region)
         self.core = core = node.core
         self.loop = node.world.new_loop(node.run)
         self.secrets = secrets

@@ -48,17 +48,22 @@ def check_stopped(status: Status, claimed: Collection[int], stopped: Set[ShardId
     _require(stopped == data_shards if exact else stopped <= data_shards, what, status)
 
 
-def check_machine_loss(status: Status, machine: str, size: int, stopped: Set[ShardId], *, exact: bool) -> None:
-    """Fail unless the table and the headline have predicted the loss of a machine with `size` nodes."""
-    rows = [row for row in status["failure_domains"] if row["name"] == machine]
-    _require(bool(rows), f"the failure table has no row for {machine}", status)
+def check_domain_loss(status: Status, domain: str, stopped: Set[ShardId], *, exact: bool) -> None:
+    """Fail unless the table has predicted the loss of a region, zone or host."""
+    rows = [row for row in status["failure_domains"] if row["name"] == domain]
+    _require(bool(rows), f"the failure table has no row for {domain}", status)
     for row in rows:
-        check_stopped(status, row["shards_stopped"], stopped, f"without {machine}", exact=exact)
+        check_stopped(status, row["shards_stopped"], stopped, f"without {domain}", exact=exact)
         _require(
             not (stopped and row["may_be_lost"]),
-            f"the failure table gives the wrong impact for {machine}: {row['impact']}",
+            f"the failure table gives the wrong impact for {domain}: {row['impact']}",
             status,
         )
+
+
+def check_machine_loss(status: Status, machine: str, size: int, stopped: Set[ShardId], *, exact: bool) -> None:
+    """Fail unless the table and the headline have predicted the loss of a machine with `size` nodes."""
+    check_domain_loss(status, machine, stopped, exact=exact)
     if stopped and status["failures_tolerated"]:
         is_excepted = size > status["failures_tolerated"] and machine in status["tolerance"]
         _require(is_excepted, f"the cluster does not survive the loss of {machine}", status)

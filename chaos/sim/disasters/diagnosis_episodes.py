@@ -6,12 +6,22 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from chaos.checkers.disasters.diagnoses import CHECKER, Status, check_findings, check_machine_loss, check_replay, check_stopped
+from chaos.checkers.disasters.diagnoses import (
+    CHECKER,
+    Status,
+    check_domain_loss,
+    check_findings,
+    check_machine_loss,
+    check_replay,
+    check_stopped,
+)
+from chaos.checkers.failure_domains import RegionSpread
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.injector import until
 from cluster.errors import ClusterError
@@ -30,6 +40,9 @@ ATTEMPTS = 3
 """A shard has stopped if this many commands in a row fail, which takes longer than an election."""
 COMMAND_MS = 20.0
 """The time to replay a command."""
+SPREAD_MS = 20_000.0
+"""How long placement may take to spread the replicas."""
+REGIONS = ("eu", "us", "ap", "sa")
 _BEHIND = ("halted", "replicas_lagging", "replicas_incomplete", "replicas_replaying")
 
 
@@ -71,6 +84,81 @@ async def status_of_drawn_faults(stage: EpisodeContext) -> None:
     faults["a"] = source.choice(("full", "", ""))
     lost, full = ("".join(machine for machine in faults if faults[machine] == kind) for kind in ("lost", "full"))
     await _bad_day(stage, layout, lost=lost, full=full)
+
+
+async def status_without_region(stage: EpisodeContext) -> None:
+    """Nodes in drawn zones gain their region labels in a rolling restart. Then a whole region fails, and returns.
+
+    In some seeds, it returns only after the other regions have rebuilt its replicas.
+    """
+    world = stage.world
+    source = world.streams.named("diagnosis")
+    places = _draw_places(source, world.names)
+    world.machines.places |= {name: ("", zone) for name, (_, zone) in places.items()}
+    stage.restart(*world.first_names)
+    await stage.housekeep()  # the nodes register their labels
+    await _status(stage, _is_at_rest)
+
+    spread = RegionSpread(world, {name: places[name] for name in world.first_names})
+    for name in source.sample(world.first_names, len(world.first_names)):
+        world.machines.places[name] = places[name]
+        stage.restart(name)
+        await stage.write([stage.key_in(FIRST)])
+        await asyncio.sleep(source.choice((0.0, POLL_S)))
+        spread.check_no_new_risk()
+    world.machines.places |= places  # for the machines that later disasters add
+    await _await_spread(stage, spread, spread.check_no_new_risk)
+
+    await _admin(stage, "FreezePlacement", frozen=True)  # so that the status is still current when it is tested
+    status = await _status(stage, _is_at_rest)
+    keys = {shard: stage.key_in(shard) for shard in map(ShardId, range(1, world.scenario.limits.shards + 1))}
+    region, _ = places[source.choice(world.first_names)]
+    lost = [world.nodes[name] for name in world.first_names if places[name][0] == region]
+    for node in lost:
+        node.kill(source.random(), host_down=True)
+    stopped = await _stopped(stage, keys)
+    check_domain_loss(status, region, stopped, exact=True)
+
+    may_be_lost = any(row["may_be_lost"] for row in status["failure_domains"] if row["name"] == region)
+    if may_be_lost and len(lost) <= world.plan.rules.away_share_max * len(world.first_names) and source.random() < 0.4:
+        await _admin(stage, "FreezePlacement", frozen=False)
+        await _status(stage, lambda now: now["nodes_alive"] < now["nodes_total"] and not now["shards_under_replicated"])
+    for node in lost:
+        node.restart()
+    await _admin(stage, "FreezePlacement", frozen=False)
+    await _await_spread(stage, spread, lambda: None)
+
+
+def _draw_places(source: random.Random, names: Sequence[NodeId]) -> dict[NodeId, tuple[str, str]]:
+    """Draw the region and zone of each node. In half of the seeds, all regions use the same names for their zones."""
+    regions = REGIONS[: source.choice((2, 3, 3, 3, 4))]
+    shares_names = source.random() < 0.5
+    places = {}
+    for number, name in enumerate(names):
+        region = regions[number // 2 % len(regions)] if source.random() < 0.7 else source.choice(regions)
+        zone = source.choice("abc")
+        places[name] = region, zone if shares_names else f"{region}-{zone}"
+    return places
+
+
+async def _await_spread(stage: EpisodeContext, spread: RegionSpread, check: Callable[[], None]) -> None:
+    """Wait until no shard needlessly depends on one region or zone, and nothing moves. Calls `check` meanwhile."""
+    ends_ms = stage.world.now_ms + SPREAD_MS
+    while True:
+        check()
+        violation = spread.find_avoidable_risk()
+        if violation is None and _is_at_rest(await overview_data(stage.world.machines.routes)):
+            return
+        if violation is not None and stage.world.now_ms > ends_ms:
+            raise violation
+        await asyncio.sleep(POLL_S)
+
+
+def _is_at_rest(status: Status) -> bool:
+    """Return whether the cluster is healthy, its nodes agree on having regions, and no replica is moving or incomplete."""
+    if not status["healthy"] or len({"region" in row["labels"] for row in status["nodes"]}) > 1:
+        return False
+    return not (status["placement"]["moves_running"] or status["shards_changing"] or any(status[key] for key in _BEHIND))
 
 
 async def status_during_replay(stage: EpisodeContext) -> None:

@@ -36,6 +36,7 @@ class Machines(Observer):
     cluster: the ID of the current cluster. A restore creates a new cluster.
     destroyed: the machines that are permanently lost.
     labels: the zone and host label with which a node starts, if it is not in the default zone.
+    places: the region and zone with which a node starts instead.
     """
 
     world: DisasterWorld
@@ -45,6 +46,7 @@ class Machines(Observer):
         self.cluster = bytes(16)
         self.destroyed: set[NodeId] = set()
         self.labels: dict[NodeId, str] = {}
+        self.places: dict[NodeId, tuple[str, str]] = {}
         self.admins: dict[NodeId, SimulatedAdmin] = {}
         self.safety_copies: dict[NodeId, MemorySafetyCopies] = {}
         self._way = SimulatedClusterAccess((), lambda principal: {}, world=world)
@@ -62,7 +64,8 @@ class Machines(Observer):
             self._known[node.name] = as_initial_nodes(nodes) or self._known[node.name]
 
         label = self.labels.get(node.name, "")
-        node.membership = SimulatedMembership(node, label or ZONE, self._known[node.name], keep, host=label)
+        region, zone = self.places.get(node.name, ("", label or ZONE))
+        node.membership = SimulatedMembership(node, zone, self._known[node.name], keep, host=label, region=region)
         self.safety_copies.setdefault(node.name, MemorySafetyCopies(lambda: node.disk))
         self.admins[node.name] = SimulatedAdmin(self.world, node, node.membership)
         self.world.stores.configure(node)
