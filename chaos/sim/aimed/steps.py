@@ -28,6 +28,7 @@ from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message
 from cluster.shard.archive import names
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.leases import LeaseReply, LeaseRequest
+from cluster.shard.messages.pieces import FlowControlItem
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
 from cluster.shard.storage import keys
@@ -61,6 +62,7 @@ _ROUTINE: Final = (
     CloseItem,
     LeaseRequest,
     LeaseReply,
+    *get_args(FlowControlItem),
 )
 """Messages that are so frequent that faults at random times hit them."""
 _MESSAGES: Final[dict[type, str]] = {

@@ -82,10 +82,10 @@ class Link(asyncio.Protocol):
             self._transport.close()
 
     def _is_taking(self) -> bool:
-        """Whether the peer is reading buffered output. Without TCP_INFO, this is inferred from the transport's buffer."""
+        """Whether the peer is reading buffered output. If the kernel counts nothing, the transport's buffer shows it."""
         before = self._taken_bytes
-        if hasattr(socket, "TCP_INFO"):
-            self._taken_bytes, is_taking = taken_since(self._transport, before)
+        self._taken_bytes, is_taking = taken_since(self._transport, before)
+        if self._taken_bytes:  # other systems lack TCP_INFO, and gVisor fills it with zeros
             return is_taking
         waiting = self._transport.get_write_buffer_size()
         self._taken_bytes = self._written_bytes - waiting

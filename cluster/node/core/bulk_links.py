@@ -17,8 +17,6 @@ from cluster.foundation.window import NEAR_MS
 from cluster.ids import NodeId
 from cluster.raft.replication import THIN_BYTES_PER_MS
 
-SLOWEST_BYTES_PER_MS: Final = 64
-"""The lowest rate at which other frames explain the delay of a response."""
 QUEUED_BYTES_MAX: Final = 16 * 1024 * 1024
 """The most that can be ahead of a response: the sender's buffer."""
 MEASURED_BYTES_MIN: Final = 64 * 1024
@@ -88,12 +86,12 @@ class Wait:
     def extension_ms(self) -> float:
         """How much longer than on a fast and idle network the response may take.
 
-        Other frames restart the wait, but only by as much time as they can have occupied the link.
+        Other frames restart the wait, but only by twice the time for which they would occupy a thin link.
         """
         link = self.link
         assert link.received_bytes >= self.received_before, "a new connection gets a new link, so the count never restarts"
         ahead_bytes = min(link.received_bytes - self.received_before, QUEUED_BYTES_MAX)
-        queued_ms = min(ahead_bytes / SLOWEST_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
+        queued_ms = min(2 * ahead_bytes / THIN_BYTES_PER_MS, max(0.0, link.heard_ms - self.began_ms))
         return queued_ms + self.transit_ms
 
     def ends_ms(self, timeout_ms: float) -> float:

@@ -33,6 +33,8 @@ from cluster.node.core.divergence.detector import DivergenceDetector
 from cluster.node.core.files.task import FilesTask
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
+from cluster.node.core.peers.reassembly import Reassembly
+from cluster.node.core.peers.send_queues import SendQueues
 from cluster.node.core.placement.agent import PlacementAgent
 from cluster.node.core.replicas.aborts import Aborts
 from cluster.node.core.replicas.halts import Halts
@@ -73,6 +75,7 @@ from cluster.shard.messages.files import (
 )
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.leases import LeaseReply, LeaseRequest
+from cluster.shard.messages.pieces import FlowControlItem, MarkItem, MarkReply, PieceItem
 from cluster.shard.messages.placement import OrderItem, ReportItem
 from cluster.shard.messages.ready import (
     AbsentItem,
@@ -111,8 +114,10 @@ from cluster.shard.storage.keys import EPOCH_MAX
 _KINDS = frozenset(Kind)
 
 
-_USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem, LeaseRequest, LeaseReply))
-"""Item types that affect only replicas and client streams, and so do not wake background tasks."""
+_USUAL: Final = frozenset(
+    (RaftItem, AppliedItem, ForwardItem, AnswerItem, LeaseRequest, LeaseReply, *get_args(FlowControlItem))
+)
+"""Item types that affect only replicas, links and client streams, and so do not wake background tasks."""
 
 
 class Scope(Enum):
@@ -179,6 +184,8 @@ class Inbox:
         compilations: CompilationExchange,
         archiver: Archiver | None,
         files: FilesTask,
+        queues: SendQueues,
+        reassembly: Reassembly,
         fail_peer: Callable[[NodeId, Lane, Exception, float], None],
     ) -> None:
         self.entries_bytes = 0
@@ -189,6 +196,7 @@ class Inbox:
             **self._file_rows(files),
             **self._gateway_rows(streams, routes),
             **self._metadata_rows(metadata_sync, compilations),
+            **self._link_rows(queues, reassembly),
         }
         self._context = context
         self._traces = traces
@@ -205,6 +213,7 @@ class Inbox:
         self._bundles = bundles
         self._compilations = compilations
         self._archiver = archiver
+        self._reassembly = reassembly
         self._fail_peer = fail_peer
 
     def _consensus_rows(self, lost_logs: LostLogs, halts: Halts, aborts: Aborts) -> dict[type, DispatchEntry]:
@@ -277,7 +286,6 @@ class Inbox:
             LeaseRequest: DispatchEntry(streams.leases.on_request, PEER, identified=True),
             # No check: its numbers can only shorten a lease, or are compared with the current time.
             LeaseReply: DispatchEntry(streams.leases.on_reply, NODE, identified=True),
-            PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
             ReachRequest: DispatchEntry(routes.unreachable_leaders.on_item, PEER, identified=True),
             ReachReply: DispatchEntry(routes.unreachable_leaders.on_item, NODE, identified=True),
         }
@@ -291,6 +299,15 @@ class Inbox:
             BundleReply: DispatchEntry(self._on_bundle, NODE, identified=False),
             CompileRequest: DispatchEntry(compilations.on_request, NODE, identified=False),
             CompiledItem: DispatchEntry(compilations.on_compiled, NODE, identified=False),
+        }
+
+    def _link_rows(self, queues: SendQueues, reassembly: Reassembly) -> dict[type, DispatchEntry]:
+        """The items about the link itself. The items of a reassembled frame are checked like any others."""
+        return {
+            PieceItem: DispatchEntry(reassembly.on_piece, PEER, identified=False),
+            MarkItem: DispatchEntry(queues.on_mark, PEER, identified=False),
+            MarkReply: DispatchEntry(queues.on_reply, PEER, identified=False),
+            PaddingItem: DispatchEntry(self._on_padding, PEER, identified=True),
         }
 
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
@@ -466,6 +483,7 @@ class Inbox:
     def _on_reset(self, node: NodeId, item: ResetItem, now_ms: float) -> None:
         """Handle a peer's notice that its responses to local streams may be lost, and that it has closed its watches here."""
         self._bundles.responses_lost(node)
+        self._reassembly.forget(node)
         self._streams.node_lost(node, now_ms)
         self._context.schedule.close_node(self._context.replicas, node)
 

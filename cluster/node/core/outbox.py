@@ -19,6 +19,7 @@ from cluster.node.core.context import CoreContext
 from cluster.node.core.peers import frames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Heartbeat, HeartbeatReply, LivenessMessage
+from cluster.node.core.peers.send_queues import SendQueues
 from cluster.shard.files.state import Files
 from cluster.shard.messages.divergence import HealedItem
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
@@ -61,6 +62,7 @@ class Outbox:
     """Builds the node core's output, and holds back messages until the writes that they depend on are durable.
 
     liveness: messages for the liveness connections, sent with the next output.
+    queues: what waits for the Raft connections.
     resets: the peers that must be notified that some of this node's responses to them may have been lost.
     written: the sequence number of the latest write batch that was output.
     unsynced: the batches for whose fsync a message or a Raft event is waiting.
@@ -74,6 +76,7 @@ class Outbox:
         self.liveness: dict[NodeId, list[LivenessMessage]] = {}
         self._acknowledgements: dict[NodeId, tuple[HeartbeatReply, float]] = {}
         """Replies that wait for the next heartbeat round, and since when. Idle nodes then wake each other half as often."""
+        self.queues = SendQueues(context.turn, context.liveness, context.schedule)
         self.resets: set[NodeId] = set()
         self.written = 0
         self.unsynced: deque[_Unsynced] = deque()
@@ -125,9 +128,15 @@ class Outbox:
         for items in [items for lane in lanes for items in lane.values()]:
             items[:] = [item for item in items if not _is_vouched_by(item, shard)]
 
+    def note_loss(self, node: NodeId) -> None:
+        """Drop the messages that wait for a peer's Raft connection, and have the next ones begin with a reset."""
+        self.resets.add(node)
+        self.queues.abandon(node)
+
     def forget_peer(self, node: NodeId) -> None:
         """Drop the messages that are waiting for a peer to reconnect."""
         self.resets.discard(node)
+        self.queues.forget(node)
         self._acknowledgements.pop(node, None)
 
     def emit(self, now_ms: float) -> Ready:
@@ -162,7 +171,7 @@ class Outbox:
                 # The reset goes first, because it ends all streams at the receiver and later items may start new ones.
                 self.resets.discard(node)
                 items.insert(0, ResetItem())
-            for frame in frames.pack_raft(items):
+            for frame in self.queues.pack(node, items, now_ms):
                 output.frames.append((node, Lane.RAFT, frame))
         for node, bulk in turn.bulk.items():
             output.frames.extend((node, Lane.BULK, frame) for frame in frames.pack_bulk(bulk))

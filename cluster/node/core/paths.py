@@ -25,6 +25,7 @@ from cluster.node.core.peers.delivery import PADDING_BYTES, Delivery
 from cluster.node.core.peers.liveness import Heartbeat
 from cluster.node.core.peers.receipts import Connections, Receipt
 from cluster.node.core.peers.redials import Redials, Remedy
+from cluster.node.core.peers.send_queues import SendQueues
 from cluster.shard.messages.ready import PaddingItem
 
 WAIT_ROUND_TRIPS: Final = 4
@@ -62,6 +63,7 @@ class Paths:
     """The monitor of this node's links. It runs with the heartbeat rounds, and has no timer.
 
     is_connected: returns whether frames can be sent to a peer or a router.
+    queues: the flow control, which only real connections need.
     on_blocked: called when a link becomes blocked, to abandon what is in flight on it.
     connections: the transport. The driver sets it, unless its network cannot fail in this way.
     """
@@ -71,12 +73,14 @@ class Paths:
         context: CoreContext,
         config: CoreConfig,
         is_connected: Callable[[NodeId], bool],
+        queues: SendQueues,
         on_blocked: Callable[[NodeId, float], None],
     ) -> None:
         self._context = context
         self._liveness = context.liveness
         self._config = config
         self._is_connected = is_connected
+        self._queues = queues
         self._on_blocked = on_blocked
         self.connections: Connections | None = None
         self._links: dict[NodeId, _Link] = {}
@@ -90,6 +94,7 @@ class Paths:
             return beats
         self._due_ms = now_ms + self._config.heartbeat_ms / 2
 
+        self._queues.on_round(self._context.metadata.current.protocol)
         for node in self._liveness.silent | self._liveness.deaf:
             if self._is_connected(node):
                 self._note_trouble(node, now_ms)

@@ -5,7 +5,6 @@ This package makes no decisions about the cluster. It reports a lost connection 
 peer.py              the transport interface that the node uses; start here
 peer_wire.py         the wire format: framing and handshake
 initial_settings.py  the settings that nodes compare in the handshake
-compression.py       compression of large frames
 tcp.py               the TCP implementation of the transport
 tcp_outbound.py      outbound connections, over which this node sends
 dialling.py          connecting to a host with several addresses

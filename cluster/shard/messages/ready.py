@@ -19,6 +19,7 @@ from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, Heale
 from cluster.shard.messages.files import FileItem, PartReply
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
 from cluster.shard.messages.leases import LeaseItem
+from cluster.shard.messages.pieces import FlowControlItem
 from cluster.shard.messages.placement import PlacementItem
 from cluster.shard.storage.engine import Batch
 
@@ -394,7 +395,7 @@ StreamItem = ForwardItem | AnswerItem | GrantItem | CloseItem | ResetItem
 CodeItem = CompileRequest | CompiledItem
 ReachItem = ReachRequest | ReachReply
 HaltItem = HaltQuery | HaltReply | AbortQuery | AbortReply
-NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem | LeaseItem
+NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem | LeaseItem | FlowControlItem
 RaftLaneItem = (
     RaftItem | AppliedItem | HealedItem | LogShortItem | StreamItem | MemberItem | PullItem | NodeItem | RetiredHistoryPull
 )

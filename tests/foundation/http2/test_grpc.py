@@ -9,6 +9,7 @@ import socket
 import ssl
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import grpc
 import h2.config
@@ -256,14 +257,16 @@ async def test_a_plain_response_larger_than_the_window_arrives_whole_and_its_req
     assert received == body
 
 
-@pytest.mark.parametrize(("system", "step"), [("Linux", 256 * 1024), ("another", 3 * 1024 * 1024)])
+@pytest.mark.parametrize(("system", "step"), [("Linux", 256 * 1024), ("gVisor", 3 * 1024 * 1024), ("another", 3 * 1024 * 1024)])
 async def test_a_client_that_reads_a_large_response_slowly_is_not_taken_for_dead(
     monkeypatch: pytest.MonkeyPatch, system: str, step: int
 ) -> None:
     """The limits are 0: at each look, a client that has neither answered nor taken anything is given up. On other systems than
     Linux the kernel shows only that it takes more itself.
     """
-    if system != "Linux":
+    if system == "gVisor":
+        monkeypatch.setattr("cluster.foundation.http2.link.TCP_INFO", Mock(size=1, unpack=lambda found: (0, 0)))
+    elif system != "Linux":
         monkeypatch.delattr(socket, "TCP_INFO", raising=False)
     elif not hasattr(socket, "TCP_INFO"):
         pytest.skip("only Linux tells what a client has taken")

@@ -12,7 +12,6 @@ from cluster.ids import DocumentId
 from cluster.node.core.bulk_links import (
     MEASURED_BYTES_MIN,
     QUEUED_BYTES_MAX,
-    SLOWEST_BYTES_PER_MS,
     BulkLinks,
 )
 from cluster.node.core.config import CoreConfig
@@ -205,12 +204,12 @@ def test_a_wait_on_a_near_and_idle_link_is_not_extended():
 def test_other_frames_restart_a_wait_only_as_far_as_they_can_explain_it():
     link = BulkLinks().of("n2")
     wait = link.expect(MIB, 0)
-    link.note_frame(10 * SLOWEST_BYTES_PER_MS, 1_500)
+    link.note_frame(5 * THIN_BYTES_PER_MS, 1_500)
     assert wait.extension_ms == 10
     link.note_frame(MIB, 1_900)
     assert wait.extension_ms == 1_900
     link.note_frame(100 * QUEUED_BYTES_MAX, 10**9)
-    assert wait.extension_ms == QUEUED_BYTES_MAX / SLOWEST_BYTES_PER_MS
+    assert wait.extension_ms == 2 * QUEUED_BYTES_MAX / THIN_BYTES_PER_MS
 
 
 def test_a_late_chunk_extends_later_waits_until_a_chunk_is_fast():
@@ -254,7 +253,7 @@ def test_frames_from_before_a_wait_do_not_extend_it():
     link = BulkLinks().of("n2")
     link.note_frame(MIB, 900)
     wait = link.expect(MIB, 1_000)
-    link.note_frame(10 * SLOWEST_BYTES_PER_MS, 1_500)
+    link.note_frame(5 * THIN_BYTES_PER_MS, 1_500)
     assert wait.extension_ms == 10
     link.note_frame(MIB, 1_600)
     assert wait.extension_ms == 600

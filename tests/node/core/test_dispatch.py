@@ -255,6 +255,7 @@ def test_a_reset_gives_up_everything_in_flight_with_its_sender():
     node = Receiver()
     node.schedule.ready[1] = None
     assert node.receive(ready.ResetItem()) == {
+        "reassembly.forget",
         "bundles.responses_lost",
         "streams.node_lost",
         "replica.request_tracker.close_node",

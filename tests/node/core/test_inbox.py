@@ -36,7 +36,8 @@ def test_only_items_that_carry_no_authority_are_accepted_before_the_identity_of_
     of_clients = {ready.ForwardItem, ready.AnswerItem, ready.GrantItem, ready.CloseItem, ready.ResetItem}
     of_code = {ready.MetadataRequest, ready.BundleRequest, ready.BundleReply, ready.CompileRequest, ready.CompiledItem}
     of_transfers = set(typing.get_args(ready.TransferItem | ready.PullItem))
-    assert {kind for kind, row in rows().items() if not row.identified} == of_clients | of_code | of_transfers
+    of_links = set(typing.get_args(ready.FlowControlItem))
+    assert {kind for kind, row in rows().items() if not row.identified} == of_clients | of_code | of_transfers | of_links
 
 
 def test_a_peer_whose_identity_was_not_checked_cannot_remove_a_replica() -> None:

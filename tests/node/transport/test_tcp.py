@@ -17,10 +17,10 @@ import pytest
 
 from cluster.errors import TooLarge
 from cluster.ids import NodeId
+from cluster.node.core.peers.compression import BYTES_MIN
 from cluster.node.core.peers.lanes import FRAME_BYTES_MAX, Lane
 from cluster.node.transport import tcp_outbound
 from cluster.node.transport.authentication import PeerAuthenticator
-from cluster.node.transport.compression import BYTES_MIN
 from cluster.node.transport.peer import LaneBounds, Refusal
 from cluster.node.transport.peer_wire import (
     HEADER,

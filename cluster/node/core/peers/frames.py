@@ -73,7 +73,7 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
     """Split an item into two ordered halves. Returns None for an indivisible item."""
     if isinstance(item, ForwardItem) and len(item.operations) > 1:
         middle = len(item.operations) // 2
-        return _part_of(item, item.operations[:middle]), _part_of(item, item.operations[middle:])
+        return part_of(item, item.operations[:middle]), part_of(item, item.operations[middle:])
 
     if isinstance(item, AnswerItem):
         deltas = item.deltas
@@ -90,7 +90,8 @@ def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
     return None
 
 
-def _part_of(item: ForwardItem, operations: list[Operation]) -> ForwardItem:
+def part_of(item: ForwardItem, operations: list[Operation]) -> ForwardItem:
+    """Return an item with only these of its operations."""
     ids = {operation.id for operation in operations}
     return ForwardItem(item.shard, item.stream, operations, [trace for trace in item.traces if trace[0] in ids])
 

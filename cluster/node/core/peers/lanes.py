@@ -13,7 +13,7 @@ class Lane(enum.IntEnum):
     """A traffic class between two nodes, with its own connection. The values are part of the wire format.
 
     LIVENESS: heartbeats.
-    RAFT: log replication and forwarded operations.
+    RAFT: log replication and forwarded operations, which take turns on it (`cluster.node.core.peers.send_queues`).
     BULK: snapshots and bundles.
     """
 

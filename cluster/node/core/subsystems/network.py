@@ -15,6 +15,7 @@ from cluster.node.core.paths import Paths
 from cluster.node.core.peers.frames import UnreadableFrames
 from cluster.node.core.peers.lanes import Lane
 from cluster.node.core.peers.liveness import Fenced
+from cluster.node.core.peers.reassembly import Reassembly
 from cluster.node.core.routers import Routers
 from cluster.node.core.subsystems.clients import ClientSide
 from cluster.node.core.subsystems.code import CodeDistribution
@@ -52,8 +53,10 @@ class PeerNetwork:
         self._archiver = archiver
         self.garbage_frames = 0
         self.unreadable: dict[NodeId, UnreadableFrames] = {}
+        self._reassembly = Reassembly()
 
-        self.paths = Paths(context, config, self._is_connected, self._on_blocked)
+        self.queues = outbox.queues
+        self.paths = Paths(context, config, self._is_connected, self.queues, self._on_blocked)
         self.heartbeats = Heartbeats(
             context, outbox, self.paths, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms
         )
@@ -82,6 +85,8 @@ class PeerNetwork:
             compilations=code.compilations,
             archiver=archiver,
             files=replica_set.files,
+            queues=self.queues,
+            reassembly=self._reassembly,
             fail_peer=self._fail_peer,
         )
 
@@ -104,11 +109,18 @@ class PeerNetwork:
             else:
                 if lane is Lane.BULK:
                     self._context.bulk_links.note_frame(node, len(frame), now_ms)
-                self.garbage_frames += self.inbox.on_frame(node, lane, frame, now_ms)
+                self._dispatch(node, lane, frame, now_ms)
         except RejectedError as error:
             self.garbage_frames += 1
             total = self.unreadable[node].total if node in self.unreadable else 0
             self.unreadable[node] = UnreadableFrames(total + 1, now_ms, error.message)
+
+    def _dispatch(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> None:
+        """Handle a frame's items, and then any large frame that they complete. Raises InvalidRequest."""
+        self.garbage_frames += self.inbox.on_frame(node, lane, frame, now_ms)
+        while joined := self._reassembly.complete:
+            self._reassembly.complete = b""
+            self.garbage_frames += self.inbox.on_frame(node, lane, joined, now_ms)
 
     def _on_router_frame(self, router: NodeId, lane: Lane, frame: bytes, now_ms: float) -> None:
         if router not in self.routers.attached:
@@ -117,7 +129,7 @@ class PeerNetwork:
             if lane is Lane.LIVENESS:
                 self.routers.on_frame(router, frame, now_ms)
             else:
-                self.garbage_frames += self.inbox.on_frame(router, lane, frame, now_ms)
+                self._dispatch(router, lane, frame, now_ms)
         except RejectedError:
             self.garbage_frames += 1  # not listed in `unreadable`, which counts against the cluster's health
         if self._liveness.has_news:
@@ -128,6 +140,7 @@ class PeerNetwork:
         self._schedule.tasks_due = True
         self._schedule.close_node(self._context.replicas, router)
         self._replica_set.placement.distances.forget(router)
+        self._reassembly.forget(router)
         self.routers.forget(router)
 
     def _is_forgotten(self, node: NodeId) -> bool:
@@ -149,7 +162,7 @@ class PeerNetwork:
         elif lane is Lane.BULK:
             self._replica_set.transfers.node_lost(node, now_ms, context.turn, context.work_for)
         else:
-            self._outbox.resets.add(node)
+            self._outbox.note_loss(node)
             self._replica_set.peer_failures.messages_lost(node, now_ms)
 
     def _is_connected(self, node: NodeId) -> bool:
@@ -205,7 +218,7 @@ class PeerNetwork:
             return
 
         context.connected.discard(node)
-        self._outbox.resets.add(node)  # its watches are closed here, and its connection for responses may still work
+        self._outbox.note_loss(node)  # its watches are closed here, and its connection for responses may still work
         self.heartbeats.identified.discard(node)
         self._compilations.forget_peer(node)
         context.files.forget_node(node)
@@ -218,6 +231,7 @@ class PeerNetwork:
         self._liveness.on_disconnect(node)
         replica_set.peer_failures.messages_lost(node, now_ms)
         if refused:
+            self._reassembly.forget(node)
             self._liveness.on_exit(node)
             replica_set.peer_failures.process_gone(node, now_ms)
         replica_set.transfers.node_lost(node, now_ms, context.turn, context.work_for)

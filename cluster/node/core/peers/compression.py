@@ -20,7 +20,7 @@ _decompressor = zstandard.ZstdDecompressor()
 
 
 def compress(frame: bytes) -> bytes | None:
-    """Compress a frame of at least BYTES_MIN. Returns None if it is too large or does not shrink."""
+    """Compress a frame. Returns None if it is too large or does not shrink."""
     if len(frame) > BYTES_MAX:
         return None
     compressed = _compressor.compress(frame)

@@ -7,7 +7,7 @@ import os
 import pytest
 import zstandard
 
-from cluster.node.transport.compression import BYTES_MAX, BYTES_MIN, compress, decompress
+from cluster.node.core.peers.compression import BYTES_MAX, BYTES_MIN, compress, decompress
 from cluster.node.transport.peer import Refusal
 from cluster.node.transport.peer_wire import COMPRESSED, FrameDecoder, frame_header
 
