@@ -156,14 +156,20 @@ class Member:
 
 
 def command_of(
-    program: str, folder: Path, ports: Sequence[Sequence[int]], place: int, advertised: Sequence[int] = ()
+    program: str,
+    folder: Path,
+    ports: Sequence[Sequence[int]],
+    place: int,
+    advertised: Sequence[int] = (),
+    host: str = "127.0.0.1",
 ) -> list[str]:
     """Return the command line of member number `place`. `ports` holds each member's client and peer port.
 
     advertised: the ports at which the members reach each other, if those are not their peer ports.
+    host: the address at which they reach each other.
     """
     client, peer = (f"http://127.0.0.1:{port}" for port in ports[place])
-    urls = [f"http://127.0.0.1:{port}" for port in advertised or [port for _, port in ports]]
+    urls = [f"http://{host}:{port}" for port in advertised or [port for _, port in ports]]
     initial = ",".join(f"etcd{each}={url}" for each, url in enumerate(urls))
     return [
         program,
@@ -181,10 +187,12 @@ def command_of(
 class EtcdCluster:
     """A local etcd cluster of `size` members. Entering starts it and waits until it is healthy; leaving kills it."""
 
-    def __init__(self, folder: Path, *, size: int = 3, advertised_peer_ports: Sequence[int] = ()) -> None:
+    def __init__(
+        self, folder: Path, *, size: int = 3, advertised_peer_ports: Sequence[int] = (), advertised_host: str = "127.0.0.1"
+    ) -> None:
         """Prepare a cluster in the existing directory `folder`.
 
-        With `advertised_peer_ports`, the members reach each other at those ports, which the caller must relay.
+        With `advertised_peer_ports` or `advertised_host`, the members reach each other there, which the caller must relay.
 
         Raises ToolMissing if etcd is not installed.
         """
@@ -193,6 +201,7 @@ class EtcdCluster:
         self._size = size
         self.members: list[Member] = []
         self._advertised = advertised_peer_ports
+        self._host = advertised_host
         self.ports = choose_ports(size, 2)
         """The client port and the peer port of each member."""
 
@@ -230,7 +239,8 @@ class EtcdCluster:
         self.members[place] = self._spawn(place)
 
     def _spawn(self, place: int) -> Member:
-        name, command = f"etcd{place}", command_of(self._program, self._folder, self.ports, place, self._advertised)
+        name = f"etcd{place}"
+        command = command_of(self._program, self._folder, self.ports, place, self._advertised, self._host)
         # The environment can have settings for another etcd on this machine.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
         with (self._folder / f"{name}.log").open("ab") as log:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
+from cluster.foundation.session.operations import Reply
 from cluster.ids import ShardId
 
 if TYPE_CHECKING:
@@ -31,6 +32,19 @@ def check_undisturbed(world: World, redials_before: int, cause: str) -> None:
         raise Violation(CHECKER, f"a node replaced working connections because of {cause}")
     for blocked in list_blocked(world.running()):
         raise Violation(CHECKER, f"{blocked} because of {cause}")
+
+
+def check_overtakes(took_ms: float, limit_ms: float, gateway: SimulatedNode) -> None:
+    """Raise Violation if a small write has waited for a burst."""
+    if took_ms > limit_ms:
+        raise Violation(CHECKER, f"a small write at {gateway.name} waited for a burst for more than {limit_ms:.0f} ms")
+
+
+def check_in_order(replies: Iterable[Reply]) -> None:
+    """Raise Violation unless one stream's writes to a document were applied in the order of their IDs."""
+    positions = [(each.epoch, each.index) for each in sorted(replies, key=lambda each: each.id) if each.failure is None]
+    if positions != sorted(positions):
+        raise Violation(CHECKER, f"writes to one document have overtaken each other: {positions}")
 
 
 def check_named(node: SimulatedNode) -> None:

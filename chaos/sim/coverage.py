@@ -101,6 +101,7 @@ MARKS: dict[str, str] = {
     "commits_timed": "a leader's commits were timed with unequal links and disks",
     "lanes_broken": "each lane from a leader to a gateway broke while a viewer wrote",
     "paths_slowed": "slow disks, a pause or thin links delayed a large entry",
+    "bursts_overtaken": "a small write overtook a burst on a thin link",
     "connections_forgotten": "a firewall forgot open connections",
     "large_packets_dropped": "a leader's links dropped large packets",
     "given_up_while_away": "a client closed a watch while it was disconnected",

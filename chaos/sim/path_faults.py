@@ -1,7 +1,8 @@
 """A final phase in which links fail without closing, and in which nodes and links are merely slow.
 
 A firewall forgets connections, or a leader's links drop large packets. Writes must resume long before TCP would give up, which
-never happens here. A slow disk, a pause, or a large entry on a thin link must not make any node doubt its links.
+never happens here. A slow disk, a pause, or a large entry on a thin link must not make any node doubt its links. A burst on
+a thin link must not hold up a small write.
 """
 
 from __future__ import annotations
@@ -11,17 +12,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from chaos.checkers import paths
 from chaos.checkers.violation import Violation
 from chaos.sim.bottleneck import Bottleneck
 from chaos.sim.faulty_leader import is_needed_for_quorum
-from chaos.sim.final_phase import FinalPhase
+from chaos.sim.final_phase import WITHIN_MS, FinalPhase
 from cluster.errors import LeaderOutOfReach
 from cluster.foundation.session.failures import error_of
 from cluster.foundation.session.operations import Kind, Operation, Reply
 from cluster.ids import NodeId
 from cluster.node.core.peers.lanes import Lane
+from cluster.shard.messages.pieces import PIECES_PROTOCOL_VERSION
 
 if TYPE_CHECKING:
     from chaos.sim.network import Connection
@@ -40,6 +43,14 @@ SLOW_WAITS: Final = 3
 SERVED_WAITS: Final = 30
 """The time within which a write must succeed. Several connections may have to stall, one after the other."""
 LOOK_MS: Final = 20.0
+BURST_KEY: Final = "b"
+BURST_SIZES: Final = (60_000, 1) * 8
+BURST_BYTES_PER_S: Final = 50_000
+"""At this rate, the burst takes about five seconds even if it is compressed."""
+SETTLED_MS: Final = 1_500.0
+"""The time in which the link carries the first window of a burst."""
+QUEUED_MS: Final = 2_000.0
+"""What the smallest windows of both directions may add to a write, while a snapshot takes half of the link."""
 
 
 class PathFaults(FinalPhase):
@@ -56,7 +67,7 @@ class PathFaults(FinalPhase):
             return
         self._deploy(SOURCE)
         self._ask(Kind.CREATE, KEY, b"{}")
-        for episode in (self._slow_down, self._forget_connections, self._drop_large_packets):
+        for episode in (self._slow_down, self._forget_connections, self._drop_large_packets, self._send_burst):
             self._await(self._list_obstacles)
             episode(self._leaders()[0])
         self._await(lambda: paths.list_blocked(self._gateways()))
@@ -135,6 +146,42 @@ class PathFaults(FinalPhase):
             link.frame_bytes_max = None
         world.marks["large_packets_dropped"] += 1
 
+    def _send_burst(self, leader: SimulatedNode) -> None:
+        """Forward large writes over a thin link, on which their entries return, and then a small write on the same stream."""
+        world = self._world
+        gateway = self._source.choice([node for node in self._gateways() if node is not leader])
+        others = [node for node in world.running() if node is not gateway]
+        if leader.core.metadata.current.protocol < PIECES_PROTOCOL_VERSION or is_needed_for_quorum(gateway, others):
+            return
+        self._ask(Kind.CREATE, BURST_KEY, b"{}")
+        world.note("fault", gateway.name, "sends a burst over thin links")
+        links = self._links_from(gateway) + self._links_to(gateway)
+        bottlenecks = [link.bottleneck for link in links]
+        for link in links:
+            world.network.break_off(link)  # the windows of the fast links would need time to shrink
+            link.bottleneck = Bottleneck(world, BURST_BYTES_PER_S)
+        self._observe(SLOW_WAITS * self._wait_ms, lambda: None)
+
+        replies: list[Reply] = []
+        stream = gateway.open_stream(lambda events: replies.extend(each for each in events if isinstance(each, Reply)))
+        burst = [replace(self._operation(size), id=number, key=BURST_KEY) for number, size in enumerate(BURST_SIZES, 2)]
+        gateway.submit(stream, burst, [])
+        self._observe(SETTLED_MS, lambda: None)
+
+        began_ms = world.now_ms
+        small = self._operation(1)
+        gateway.submit(stream, [small], [])
+        world.run_until(began_ms + WITHIN_MS, lambda: any(each.id == small.id for each in replies), LOOK_MS)
+        paths.check_overtakes(world.now_ms - began_ms, QUEUED_MS + self._wait_ms, gateway)
+        self._await(lambda: ["the burst is unanswered"] * (len(replies) <= len(burst)))
+        paths.check_in_order(each for each in replies if each.id != small.id)
+
+        for link, bottleneck in zip(links, bottlenecks, strict=True):
+            world.network.break_off(link)
+            link.bottleneck = bottleneck
+        self._observe(SLOW_WAITS * self._wait_ms, lambda: None)
+        world.marks["bursts_overtaken"] += 1
+
     # -- helpers -----------------------------------------------------------------------------------------------------
 
     def _list_obstacles(self) -> list[str]:
@@ -167,7 +214,7 @@ class PathFaults(FinalPhase):
             check()
 
     def _operation(self, size: int) -> Operation:
-        payload = msgspec.json.encode({"text": "x" * size})
+        payload = msgspec.json.encode({"text": self._source.randbytes(size // 2).hex()})
         return Operation(1, Kind.SEND, SPACE, KEY, "porter@sim", "put", payload, self._source.randbytes(16))
 
     def _submit(self, gateway: SimulatedNode, operation: Operation) -> list[Reply]:
@@ -188,7 +235,7 @@ class PathFaults(FinalPhase):
         ends_ms = world.now_ms + SERVED_WAITS * self._wait_ms
         operation = self._operation(size)
         while world.now_ms < ends_ms:
-            reply = self._call(gateway, msgspec.structs.replace(operation), ends_ms)
+            reply = self._call(gateway, replace(operation), ends_ms)
             if reply is None:
                 break
             if reply.failure is None:

@@ -131,7 +131,7 @@ class Outbox:
     def note_loss(self, node: NodeId) -> None:
         """Drop the messages that wait for a peer's Raft connection, and have the next ones begin with a reset."""
         self.resets.add(node)
-        self.queues.abandon(node)
+        self.queues.forget(node)
 
     def forget_peer(self, node: NodeId) -> None:
         """Drop the messages that are waiting for a peer to reconnect."""

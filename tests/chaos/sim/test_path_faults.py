@@ -10,6 +10,7 @@ from chaos.sim.bottleneck import Bottleneck
 from chaos.sim.path_faults import PathFaults
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
+from cluster.node.core.peers import flows
 from tests.chaos.sim.scenarios import SMALL, failing
 
 pytestmark = pytest.mark.slow
@@ -24,6 +25,17 @@ def test_writes_resume_after_links_fail_without_closing(routers):
     outcome = run(scenario(1, routers))
     assert not outcome.violation
     assert [outcome.marks[mark] for mark in ("paths_slowed", "connections_forgotten", "large_packets_dropped")] == [1, 1, 1]
+    assert outcome.marks["bursts_overtaken"] == 1
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("flow_of", "violation"), [(lambda operation: (), "waited for a burst"), (lambda operation: (operation.id,), "overtaken")]
+)
+def test_too_much_or_too_little_order_among_forwarded_calls_is_detected(monkeypatch, flow_of, violation):
+    monkeypatch.setattr(flows, "_document_of", flow_of)
+    _, outcome = failing(map(scenario, range(1, 4)))
+    assert violation in outcome.violation
 
 
 def test_an_episode_waits_for_the_connections_that_the_last_one_broke(monkeypatch):

@@ -143,17 +143,9 @@ class SendQueues:
         else:
             link.free_until = link.window.unmarked_until
 
-    def abandon(self, node: NodeId) -> None:
-        """Drop the backlog of a peer after a loss, which ends everything in flight."""
-        link = self._links.get(node)
-        if link is not None and self._numbers is not None:
-            link.backlog = Backlog(self._numbers)
-            link.window.abandon()
-            link.free_until = link.window.unmarked_until
-
-    def forget(self, router: NodeId) -> None:
-        """Drop the state of a router."""
-        self._links.pop(router, None)
+    def forget(self, node: NodeId) -> None:
+        """Drop the backlog and the window of a peer, after a loss that ends everything in flight."""
+        self._links.pop(node, None)
 
     def find_saturated(self, for_ms: float, now_ms: float) -> dict[NodeId, int]:
         """Return the bytes per second of each link that delivers data, but has had a backlog for at least this long."""

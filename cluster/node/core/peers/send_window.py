@@ -108,12 +108,6 @@ class SendWindow:
             self._batch_bytes += mark.size
             self._resize(self._measure(mark, now_ms), now_ms)
 
-    def abandon(self) -> None:
-        """Stop waiting for the bytes in flight, which may have been lost."""
-        self.acknowledged = self.marked = self.sent
-        self._marks.clear()
-        self._flying_bytes = 0
-
     def _measure(self, mark: _Mark, now_ms: float) -> float:
         """Return the window that the acknowledgement of a mark justifies."""
         took_ms = max(now_ms - mark.at_ms, 0.1)
