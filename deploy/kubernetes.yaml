@@ -117,8 +117,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: ZONE # Kubernetes 1.35 and later copy this label from the machine; it is empty if the pod lacks it
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            - name: MOOT_LABELS # pods on one machine, or in one zone, fail together
-              value: host=$(MACHINE),zone=$(ZONE)
+            - name: REGION # likewise
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
+            - name: MOOT_LABELS # pods on one machine, or in one zone or region, fail together
+              value: host=$(MACHINE),zone=$(ZONE),region=$(REGION)
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7401}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass, replace
+from string import ascii_lowercase
 
 from cluster.errors import ConfigurationInvalid
 from cluster.ids import name_of
@@ -50,6 +51,11 @@ class Topology:
         digits = re.search(r"\d+$", name_of(str(node)))
         index = int(digits.group()) - 1 if digits else 0
         return index if len(self.round_trips_ms) == 1 else index % len(_PAIRS)
+
+    def region_label(self, node: str | int) -> str:
+        """The name of a node's region: a to z, then aa, bb and so on."""
+        rounds, letter = divmod(self.region_of(node), len(ascii_lowercase))
+        return ascii_lowercase[letter] * (rounds + 1)
 
     def round_trip_ms(self, one: str | int, other: str | int) -> float:
         """The round trip between two nodes. It is 0 within a region."""

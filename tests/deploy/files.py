@@ -51,7 +51,9 @@ def pod() -> dict[str, Any]:
     return dict(manifest("StatefulSet")["spec"]["template"]["spec"])
 
 
-def environment_of_pod(name: str, *, uid: str = "5f0c", zone: str = "", machine: str = "machine-7.internal") -> dict[str, str]:
+def environment_of_pod(
+    name: str, *, uid: str = "5f0c", zone: str = "", region: str = "", machine: str = "machine-7.internal"
+) -> dict[str, str]:
     """The environment of a pod to which Kubernetes gives this name. A label that the pod lacks is empty."""
     (container,) = pod()["containers"]
     fields = {
@@ -59,6 +61,7 @@ def environment_of_pod(name: str, *, uid: str = "5f0c", zone: str = "", machine:
         "metadata.namespace": "shop",
         "metadata.uid": uid,
         "metadata.labels['topology.kubernetes.io/zone']": zone,
+        "metadata.labels['topology.kubernetes.io/region']": region,
         "spec.nodeName": machine,
     }
     environment: dict[str, str] = {}

@@ -94,9 +94,9 @@ def test_pods_of_a_further_stateful_set_are_new_nodes_that_join_the_cluster(tmp_
 
 
 @pytest.mark.parametrize("zone", ["eu-west-1a", "0", "Uocm_PHX.AD-1", "Z" * 63, ""])
-def test_pods_take_any_zone_that_kubernetes_allows(zone: str) -> None:
-    node = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0", zone=zone))
-    assert node.labels.get("zone") == (zone or None)
+def test_pods_take_any_zone_and_region_that_kubernetes_allows(zone: str) -> None:
+    node = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0", zone=zone, region=zone[:-1]))
+    assert (node.labels.get("zone"), node.labels.get("region")) == (zone or None, zone[:-1] or None)
 
 
 def test_stateful_sets_have_pods_of_their_own_and_share_services_and_the_disruption_budget() -> None:

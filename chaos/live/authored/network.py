@@ -140,9 +140,12 @@ class Proxy(Relay):
 
 
 class Network(Proxy):
-    """A proxy for all nodes of a new cluster. Create it before the nodes start, because it changes their configuration."""
+    """A proxy for all nodes of a new cluster. Create it before the nodes start, because it changes their configuration.
 
-    def __init__(self, local: LocalCluster, source: Random, topology: Topology | None = None) -> None:
+    labeled: whether the nodes get their regions as labels, which earlier releases reject.
+    """
+
+    def __init__(self, local: LocalCluster, source: Random, topology: Topology | None = None, *, labeled: bool = False) -> None:
         super().__init__(local, source, topology)
         advertised = [self._attach_anew(node) for node in local.nodes]
         initial_nodes = tuple(
@@ -150,7 +153,10 @@ class Network(Proxy):
             for node, ports in zip(local.nodes, advertised, strict=True)
         )
         for node, (peer, gossip) in zip(local.nodes, advertised, strict=True):
-            local.configure(node, initial_nodes=initial_nodes, advertise_peer_port=peer, advertise_gossip_port=gossip)
+            labels = {"region": topology.region_label(node.node_id)} if labeled and topology is not None else {}
+            local.configure(
+                node, initial_nodes=initial_nodes, advertise_peer_port=peer, advertise_gossip_port=gossip, labels=labels
+            )
 
     async def admit(self, server: LocalNode) -> list[str]:
         """Proxy the traffic of a router or an added node too. Returns the flags that it needs at every start."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Sequence
-from string import ascii_lowercase
 from typing import TYPE_CHECKING, Final
 
 from cluster.foundation.config import NodeConfig
@@ -40,11 +39,10 @@ def settings_for(topology: Topology | None) -> dict[str, int]:
 
 
 def region_of(topology: Topology | None, server: str | int) -> str:
-    """Return the name of a server's region: a to z, then aa, bb and so on. It is empty in a cluster without regions."""
+    """Return the name of a server's region. It is empty in a cluster without regions."""
     if topology is None:
         return ""
-    rounds, letter = divmod(topology.region_of(server), len(ascii_lowercase))
-    return ascii_lowercase[letter] * (rounds + 1)
+    return topology.region_label(server)
 
 
 def number_to_add(topology: Topology | None, numbers: Collection[int], lowest: int) -> int:

@@ -2,6 +2,7 @@
 
 import logging
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -105,3 +106,13 @@ def test_a_node_that_loses_the_race_for_its_name_is_fenced():
     server = JoinServer(OWN, core, SimpleNamespace(send=send), lambda: NOW_MS)
     failure = run(server.answer(introduction_from("n2", b""))).failure
     assert (failure.reason, failure.details) == (IdentityFenced.reason, {"node": "n2"})
+
+
+@pytest.mark.parametrize(("protocol", "regions"), [(8, []), (9, ["eu"])])
+def test_a_region_is_registered_only_once_the_previous_release_is_refused(protocol, regions):
+    core = core_with(*PAIR)
+    core.metadata.current = msgspec.structs.replace(core.metadata.current, protocol=protocol)
+    system = SimpleNamespace(send=AsyncMock(return_value={"version": 2}), wait_for_version=AsyncMock())
+    response = run(JoinServer(OWN, core, system, lambda: NOW_MS).answer(introduction_from("n2", OWN, region="eu")))
+    assert response.failure is None
+    assert [call.args[1]["region"] for call in system.send.await_args_list] == regions
