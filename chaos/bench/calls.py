@@ -17,6 +17,7 @@ import hpack
 
 from chaos.bench.measuring import RunFailed
 from cluster.client.credentials import Credentials, Metadata
+from cluster.foundation.addresses import split_address
 from cluster.foundation.http2 import frames
 from cluster.foundation.http2.frames import ACK, DATA, END_HEADERS, END_STREAM, HEAD, HEAD_BYTES, HEADERS, frame
 
@@ -34,7 +35,7 @@ async def call(
 
     deadlines: give each call its own `grpc-timeout`, like a client that sends the remaining microseconds.
     """
-    host, _, port = address.rpartition(":")
+    host, port = split_address(address)
     scheme = "https" if credentials.secure else "http"
     start = ((":method", "POST"), (":scheme", scheme), (":path", path), (":authority", host))
     start_of_grpc = (*start, ("content-type", "application/grpc"), ("te", "trailers"))
@@ -46,7 +47,7 @@ async def call(
         streams = min(STREAMS_PER_CONNECTION, in_flight - taken)
         callers.append(_Caller(header_blocks(start_of_grpc, metadata), requests, streams))
     for caller in callers:
-        await caller.connect(host, int(port), credentials)
+        await caller.connect(host, port, credentials)
     return list(chain.from_iterable(await asyncio.gather(*(caller.done for caller in callers))))
 
 

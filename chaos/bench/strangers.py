@@ -26,6 +26,7 @@ from websockets.frames import Frame, Opcode
 
 from chaos.bench.measuring import ProgressCallback
 from chaos.live.processes import LiveCluster
+from cluster.foundation.addresses import split_address
 from cluster.foundation.http2 import frames
 from cluster.foundation.http2.client.connection import ClientConnection
 from cluster.foundation.http2.endpoint import DataReceived, Event, Stream
@@ -219,7 +220,8 @@ async def bench_strangers(folder: Path, say: ProgressCallback, *, connections: i
             await operator.admin("AddAuthority", name="public", anonymous=True, spaces=[SPACE, LARGE], reason="a benchmark")
             for letter in "abcde":
                 await operator.send(LARGE, "one", "write", {"text": letter * 200_000})
-        secrets, port = LocalClusterSecrets(live.local), int(live.addresses[0].rpartition(":")[2])
+        secrets = LocalClusterSecrets(live.local)
+        _, port = split_address(live.addresses[0])
         trusted = ssl.create_default_context(cadata=secrets.authority)
         visitors = WellBehavedClients(port, trusted, secrets.token("")())
         await visitors.come(time.monotonic() + seconds)  # warm up: the node loads its page-serving code

@@ -20,6 +20,7 @@ from cluster.client import Client, connect
 from cluster.client.connection.proxies import proxy_for
 from cluster.errors import ClusterError, InvalidName, Unavailable
 from cluster.foundation.command_errors import Unreachable, WrongUsage
+from cluster.foundation.http2.client.dialling import split_target
 from cluster.ids import DocumentId
 from cluster.node.transport.dialling import dial
 from cluster.tools.local.connections import NamedCluster, checked_principal
@@ -179,12 +180,15 @@ async def _refusal(address: str) -> str:
 
     A client waits for a gateway that may be starting. A command probes first, so that it can try the next node immediately.
     """
+    try:
+        host, port = split_target(address)
+    except ValueError as error:
+        return str(error)
     if proxy_for(address, os.environ) is not None:
         return ""
-    host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(OPEN_TIMEOUT_MS / 1000):
-            _, writer = await dial(host.strip("[]"), int(port), OPEN_TIMEOUT_MS, asyncio.open_connection)
+            _, writer = await dial(host, port, OPEN_TIMEOUT_MS, asyncio.open_connection)
     except OSError as error:  # includes TimeoutError
         return error.strerror or "it does not answer"
     writer.transport.abort()

@@ -26,7 +26,9 @@ from typing import Any, Final
 
 from cluster.client.trust import cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
+from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.durable_files import sync_file
+from cluster.foundation.http2.client.dialling import split_target
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
 
@@ -179,7 +181,7 @@ def check_no_url(address: str) -> None:
         if not slash or host.endswith(":"):  # such as `dns:///db.example:7400`, which gRPC understands
             return
     host = host.rpartition("@")[2]
-    wanted = host if host.rpartition(":")[2].isdecimal() else f"{host}:PORT"
+    wanted = host if split_or_empty(host)[1] else f"{host}:PORT"
     raise ContextInvalid(
         f"a gateway address must be host:port, without a scheme or a path: write {wanted!r}", field="addresses", value=host
     )
@@ -188,9 +190,10 @@ def check_no_url(address: str) -> None:
 def check_address(address: str) -> None:
     """Raise ContextInvalid unless the gateway address has the form `host:port`."""
     check_no_url(address)
-    host, _, port = address.rpartition(":")
-    if not host or not (port.isascii() and port.isdecimal()) or not 0 < int(port) < 1 << 16 or not address.isprintable():
-        raise ContextInvalid(f"{address!r} is not of the form host:port", field="addresses", value=address)
+    try:
+        split_target(address, default_port=None)
+    except ValueError as error:
+        raise ContextInvalid(str(error), field="addresses", value=address) from None
 
 
 def check_certificate(pem: str, source: str) -> None:

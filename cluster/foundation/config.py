@@ -24,6 +24,7 @@ from typing import Any, NoReturn
 
 from cluster import ids
 from cluster.errors import ConfigurationInvalid, InvalidName
+from cluster.foundation.addresses import PORT_MAX, address_text, split_or_empty
 from cluster.foundation.environment import collector, is_service_link, sampled_permille, selects_otlp_http, tracing_disabled_by
 from cluster.foundation.text_files import InvalidToml, toml_of
 from cluster.ids import NodeId
@@ -122,11 +123,11 @@ def _is_node(text: str) -> bool:
 
 
 def _is_host_port(text: str) -> bool:
-    host, _, port = text.rpartition(":")
-    return bool(_HOST.match(host.removeprefix("[").removesuffix("]"))) and port.isdecimal() and int(port) in _PORT
+    host, _ = split_or_empty(text)
+    return bool(_HOST.match(host))
 
 
-_PORT = Range(1, 65535)
+_PORT = Range(1, PORT_MAX)
 _NODE = Text("[a-z0-9][a-z0-9._-]*, at most 63 characters", _is_node)
 _LABEL = Text("[A-Za-z0-9][A-Za-z0-9._-]*, at most 63 characters", lambda text: text.isascii() and _is_node(text.lower()))
 _ADDRESS = Text("a host name or an IP address", lambda text: bool(_HOST.match(text)))
@@ -167,31 +168,24 @@ class InitialNode:
                 _refuse("initial_nodes", getattr(self, name), f"{name} of {self.node_id}: {_PORT}")
 
     def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{self.node_id}={host}:{self.client_port}:{self.peer_port}:{self.gossip_port}"
+        return f"{self.node_id}={address_text(self.host, self.client_port)}:{self.peer_port}:{self.gossip_port}"
 
     @classmethod
     def parse(cls, text: str) -> InitialNode:
         """Parse `id=host:client_port:peer_port:gossip_port` (IPv6 hosts in brackets). Raises ConfigurationInvalid."""
-        found = re.fullmatch(r"([^=]+)=(?:\[([^\]]+)\]|([^:\[\]]+)):([0-9]{1,5}):([0-9]{1,5}):([0-9]{1,5})", text.strip())
-        if not found:
-            _refuse("initial_nodes", text, "id=host:client_port:peer_port:gossip_port")
-        node, bracketed, plain, client, peer, gossip = found.groups()
-        return cls(NodeId(node), bracketed or plain, int(client), int(peer), int(gossip))
+        found = re.fullmatch(r"([^=]+)=(.+):([0-9]{1,5}):([0-9]{1,5})", text.strip())
+        host, client_port = split_or_empty(found[2] if found else "")
+        if not found or not host:
+            _refuse("initial_nodes", text, f"id=host:client_port:peer_port:gossip_port, with ports in {_PORT}")
+        return cls(NodeId(found[1]), host, client_port, int(found[3]), int(found[4]))
 
 
-def split_address(address: str) -> tuple[str, int]:
-    """Parse `host:port` (IPv6 hosts in brackets). The port defaults to the default peer port. Raises ConfigurationInvalid."""
-    found = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\[\]]+))(?::([0-9]{1,5}))?", address.strip())
-    host, port = (found[1] or found[2], int(found[3] or PEER_PORT_DEFAULT)) if found else ("", 0)
-    if host not in _ADDRESS or port not in _PORT:
-        _refuse("join", address, "host:peer_port of a node of the cluster")
+def join_address(address: str) -> tuple[str, int]:
+    """Parse the `host:port` of a node. The port defaults to the default peer port. Raises ConfigurationInvalid."""
+    host, port = split_or_empty(address.strip(), PEER_PORT_DEFAULT)
+    if host not in _ADDRESS:
+        _refuse("join", address, "host:peer_port of a node of the cluster, with an IPv6 host in brackets")
     return host, port
-
-
-def address_text(host: str, port: int) -> str:
-    """Format `host:port`, with an IPv6 host in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def number_of(name: str, text: str) -> int | None:
@@ -940,7 +934,7 @@ class NodeConfig:
             )
 
         for address in self.join:
-            split_address(address)
+            join_address(address)
         if self.advertise and is_wildcard(self.advertise):
             _refuse("advertise", self.advertise, "an address that other nodes can dial", self.origins.get("advertise", ""))
         for name in self.client_names:

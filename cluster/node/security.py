@@ -17,6 +17,7 @@ from typing import Final
 
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.access import Access, ClaimSelection, CurrentSecrets
+from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import (
@@ -336,7 +337,7 @@ class ClientCertificate:
 
 def gateway_names(config: NodeConfig) -> tuple[str, ...]:
     """The host names and IP addresses by which clients reach the gateway."""
-    announced = config.advertise_clients.rpartition(":")[0].strip("[]")
+    announced, _ = split_or_empty(config.advertise_clients)
     given = (config.advertised_host, config.host, config.client_host, announced, *config.client_names)
     local = ("localhost", "127.0.0.1", "::1")
     return tuple(dict.fromkeys(each.strip("[]") for each in (*given, *local) if each and not is_wildcard(each)))

@@ -88,7 +88,7 @@ def test_pods_of_a_further_stateful_set_are_new_nodes_that_join_the_cluster(tmp_
     environment.update(MOOT_JOIN="moot-0.moot:7401", MOOT_DATA_DIR=str(tmp_path))
     node = resolve_node(config.load(DEPLOY / "moot.toml", environment))
     first = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0"))
-    assert [config.split_address(each) for each in node.join] == [(first.advertise, first.peer_port)]
+    assert [config.join_address(each) for each in node.join] == [(first.advertise, first.peer_port)]
     assert node.node_id == "moot-b-0"
     assert not node.initial_nodes, "both together are refused"
 

@@ -7,20 +7,16 @@ own clients, but using an inherited one raises ForkedProcess.
 from __future__ import annotations
 
 import os
-import re
 from typing import Final
 
 from cluster.client.connection.proxies import proxy_for
 from cluster.client.credentials import Credentials
 from cluster.errors import RejectedError, Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
-from cluster.foundation.http2.client.dialling import UNIX, Dialer, split_address
+from cluster.foundation.http2.client.dialling import UNIX, Dialer, split_target, without_resolver
 from cluster.foundation.http2.limits import OF_CLIENTS, Http2Limits
 
-PORT_MAX: Final = 65_535
 RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
-_RESOLVERS: Final = re.compile(r"dns:(//[^/]*/)?|ipv[46]:")
-"""The resolver prefixes that gRPC libraries allow in an address. This client ignores them."""
 
 
 class ForkedProcess(RejectedError):
@@ -62,14 +58,12 @@ def open_channel(address: str, credentials: Credentials, limits: Http2Limits = O
 
     Raises Unavailable if the address is malformed.
     """
-    address = _RESOLVERS.sub("", address, count=1)
+    address = without_resolver(address)
     is_local = address.startswith(UNIX)
     try:
-        host, port = ("localhost", 0) if is_local else split_address(address)
+        host = "localhost" if is_local else split_target(address)[0]
     except ValueError as error:
         raise Unavailable(str(error)) from None
-    if port > PORT_MAX:
-        raise Unavailable(f"{address} is not a valid address: the port must be at most {PORT_MAX}")
 
     proxy = proxy_for(address, os.environ)
     return Http2Channel(

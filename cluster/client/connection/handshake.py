@@ -18,7 +18,7 @@ from cluster.client.failures import error_of_rpc
 from cluster.client.trust import tls_context
 from cluster.errors import Applied, ClusterError, RejectedError, Unavailable
 from cluster.foundation.http2.client.channel import Http2Channel
-from cluster.foundation.http2.client.dialling import UNIX, split_address
+from cluster.foundation.http2.client.dialling import UNIX, split_target
 from cluster.foundation.http2.status import RpcError
 
 TIMEOUT_S: Final = 2.0
@@ -57,7 +57,7 @@ def plain_fallback(error: HandshakeFailed, addresses: tuple[str, ...], credentia
 
 def _is_loopback(address: str) -> bool:
     try:
-        host, _ = split_address(address)
+        host, _ = split_target(address)
         return (host == "localhost" or ipaddress.ip_address(host).is_loopback) and proxy_for(address, os.environ) is None
     except ValueError:
         return False
@@ -96,7 +96,7 @@ async def _certificate_error(address: str, credentials: Credentials, error: ssl.
         )
 
     if error.verify_code in _WRONG_NAME:
-        host = credentials.server_name or split_address(address)[0]
+        host = credentials.server_name or split_target(address)[0]
         certificate = await _shake(address, host, tls_context(credentials.ca, names=False))
         names = (
             []
@@ -131,7 +131,7 @@ async def _shake(address: str, name: str, context: ssl.SSLContext) -> dict[str, 
     if address.startswith(UNIX) or proxy_for(address, os.environ) is not None:
         return OSError("this gateway is not reachable by a direct TCP connection")
     try:
-        host, port = split_address(address)
+        host, port = split_target(address)
         async with asyncio.timeout(TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=name or host)
     except OSError as error:  # includes TLS errors and TimeoutError

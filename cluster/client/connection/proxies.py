@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-from cluster.foundation.http2.client.dialling import PORT_DEFAULT, UNIX, Proxy, split_address
+from cluster.foundation.http2.client.dialling import PORT_DEFAULT, UNIX, Proxy, split_target
 
 logger = logging.getLogger(__name__)
 
@@ -27,7 +27,7 @@ def proxy_for(address: str, environment: Mapping[str, str]) -> Proxy | None:
     if not proxy_url or address.startswith(UNIX):
         return None
 
-    host = split_address(address)[0]
+    host = split_target(address)[0]
     exceptions = next((environment[name] for name in EXCEPTIONS_VARIABLES if name in environment), "")
     if _is_loopback(host) or any(_covers(each.strip(), host) for each in exceptions.split(",")):
         return None

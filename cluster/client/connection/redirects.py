@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
+from cluster.foundation.addresses import split_address
 from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.operations import Failure
 
@@ -99,10 +100,9 @@ def _now_ms() -> float:
 
 
 async def _takes_connections(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+            _, writer = await asyncio.open_connection(*split_address(address))
     except (OSError, ValueError):
         return False
     writer.close()

@@ -16,7 +16,7 @@ from statistics import median
 
 import cluster
 from cluster.foundation.access import Role
-from cluster.foundation.config import address_text
+from cluster.foundation.addresses import address_text
 from cluster.foundation.empty import NO_ENTRIES
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, Principal, ShardId, is_router, name_of

@@ -16,7 +16,8 @@ from typing import Any
 import msgspec
 
 from cluster.errors import ConfigurationInvalid, StorageDamaged
-from cluster.foundation.config import InitialNode, address_text
+from cluster.foundation.addresses import address_text
+from cluster.foundation.config import InitialNode
 from cluster.foundation.durable_files import replace_file
 from cluster.node.transport.initial_settings import InitialSettings
 

@@ -24,7 +24,8 @@ from cluster.errors import (
     Unavailable,
     WrongCluster,
 )
-from cluster.foundation.config import NodeConfig, address_text, split_address
+from cluster.foundation.addresses import address_text
+from cluster.foundation.config import NodeConfig, join_address
 from cluster.foundation.logs import log_event
 from cluster.node.core import node_metadata
 from cluster.node.membership.cluster_file import ClusterFile
@@ -105,7 +106,7 @@ class _StartCheck:
         if credentials is not None:
             self._shown = credentials.for_introduction(self._cluster_id, config.node_id)
 
-        self._join = [split_address(address) for address in config.join]
+        self._join = [join_address(address) for address in config.join]
         own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old address
         peers = [(each.host, each.peer_port) for each in cluster_file.peers if (each.host, each.peer_port) != own]
         self._addresses = {*self._join, *random.Random().sample(peers, min(len(peers), ASKED_MAX))}

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from cluster.errors import InvalidName, PermissionDenied, Unauthenticated
+from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.guests import GUEST_TOKEN, guest_of, is_guest
 from cluster.foundation.logs import log_event
 from cluster.foundation.session.identity import IDENTITY_BYTES, TIME_BYTES
@@ -83,10 +84,15 @@ def is_loopback_host(host: str) -> bool:
         return False
 
 
+def split_peer(peer: str) -> tuple[str, int]:
+    """Extract the IP address and port from a gRPC peer name ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711"), if it has them."""
+    return split_or_empty(unquote(peer).partition(":")[2])
+
+
 @lru_cache(maxsize=REMEMBERED_MAX)
 def host_of(peer: str) -> str:
-    """Extract the IP address from a gRPC peer name ("ipv4:127.0.0.1:4711", "ipv6:[::1]:4711")."""
-    return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
+    """Extract the IP address from a gRPC peer name."""
+    return split_peer(peer)[0]
 
 
 @lru_cache(maxsize=REMEMBERED_MAX)

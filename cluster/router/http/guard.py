@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from cluster.documents.http.response_headers import PUBLIC_FOREVER
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, TooLarge, Unavailable
+from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.http2.server.asgi import send_whole
 from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, RequestBudget
 from cluster.foundation.session.failures import failure_of
@@ -94,6 +95,7 @@ class Site:
     ) -> None:
         self._space_at = space_at
         self._local = tuple(hosts)
+        self._local_names = frozenset(_name_in(host.encode()) for host in hosts)
         self._listed = frozenset(origin.lower().encode() for origin in listed)
         self._names = None if names is None else tuple(dict.fromkeys(name.lower().strip("[]") for name in names))
         self._own_origins = {f"http://{host}:{port}".encode() for host in hosts}
@@ -119,7 +121,8 @@ class Site:
         scheme, _, host = origin.partition(b"://")
         if self.is_secure:
             return scheme == b"https"
-        return (b"host", host) in headers or self._is_of(nodes, b"%b://localhost:%b" % (scheme, host.partition(b":")[2]))
+        _, port = split_or_empty(host.decode("latin-1"))
+        return (b"host", host) in headers or self._is_of(nodes, b"%b://localhost:%d" % (scheme, port))
 
     def check_host(self, headers: Headers) -> None:
         """Raise PermissionDenied if the request is addressed to another host."""
@@ -160,8 +163,7 @@ class Site:
         return origin in self._listed
 
     def _is_local(self, host: bytes) -> bool:
-        name, colon, port = host.decode("latin-1").lower().rpartition(":")
-        return name in self._local and port.isdigit() if colon and not port.endswith("]") else port in self._local
+        return _name_in(host) in self._local_names
 
     def _is_same_site(self, origin: bytes, headers: Headers) -> bool:
         if hosted := self.resolve_host(headers):
@@ -178,8 +180,8 @@ class Site:
     def _is_of(self, nodes: Iterable[str], origin: bytes) -> bool:
         scheme, _, host = origin.decode("latin-1").partition("://")
         if self._names is None:
-            name, _, port = host.rpartition(":")
-            return scheme == "http" and name in HOSTS and port in {address.rpartition(":")[2] for address in nodes}
+            ports = {split_or_empty(address)[1] for address in nodes}
+            return scheme == "http" and any(host == f"{name}:{port}" for name in HOSTS for port in ports if port)
         return scheme == "https" and host in nodes
 
 
@@ -400,9 +402,8 @@ def _follows_link(method: str, headers: Headers) -> bool:
 
 
 def _name_in(host: bytes) -> str:
-    """The name or address in a Host header, without the port."""
-    text = host.decode("latin-1").lower()
-    return text[1:].partition("]")[0] if text.startswith("[") else text.partition(":")[0]
+    """The name or address in a Host header, without the port. Empty if the header is malformed."""
+    return split_or_empty(host.decode("latin-1").lower(), default_port=0)[0]
 
 
 async def discard_body(receive: Receive) -> None:

@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.config import PROCESSES_MAX, NodeConfig, address_text, is_wildcard
+from cluster.foundation.addresses import address_text, split_or_empty
+from cluster.foundation.config import PROCESSES_MAX, NodeConfig, is_wildcard
 from cluster.foundation.suggestions import moot
 from cluster.node.membership.data_directory import PROCESS_PREFIX
 
@@ -92,7 +93,7 @@ def _derive(machine: NodeConfig, number: int, count: int) -> NodeConfig:
     def shift_port(port: int) -> int:
         return port + PORT_STEP * (number - 1) if port else 0
 
-    public_host, _, public_port = machine.advertise_clients.rpartition(":")
+    public_host, public_port = split_or_empty(machine.advertise_clients)
     try:
         return replace(
             machine,
@@ -109,7 +110,7 @@ def _derive(machine: NodeConfig, number: int, count: int) -> NodeConfig:
             advertise=machine.advertised_host,
             advertise_peer_port=shift_port(machine.advertise_peer_port),
             advertise_gossip_port=shift_port(machine.advertise_gossip_port),
-            advertise_clients=f"{public_host}:{shift_port(int(public_port)) + PORT_STEP}" if public_host else "",
+            advertise_clients=address_text(public_host, shift_port(public_port) + PORT_STEP) if public_host else "",
         )
     except ConfigurationInvalid as error:
         raise ConfigurationInvalid(

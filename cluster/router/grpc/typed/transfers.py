@@ -12,10 +12,9 @@ from cluster.documents.state.values.blob import BLOB_BYTES_MAX
 from cluster.documents.state.values.media_types import normalize_media_type
 from cluster.errors import InvalidRequest
 from cluster.foundation.http2.server.call import Call
-from cluster.foundation.http2.server.request_budget import Client
 from cluster.foundation.session.operations import Consistency, Failure, Operation, Reply
 from cluster.ids import DocumentId, check_key
-from cluster.router.auth.identity import Caller, host_of
+from cluster.router.auth.identity import Caller, split_peer
 from cluster.router.calls import has_account
 from cluster.router.grpc.typed.methods import Rpc
 from cluster.router.grpc.typed.translator import Translator
@@ -51,7 +50,7 @@ class Upload(UploadSource):
 
     async def run(self, files: FileTransfers, caller: Caller) -> None:
         """Receive the file, and respond with its `Blob`. Raises ClusterError or FailedCall."""
-        stranger = None if has_account(self._port.identity, caller) else _client_of(self._call)
+        stranger = None if has_account(self._port.identity, caller) else split_peer(self._call.peer())
         blob = await files.upload(self._document, caller.principal, self, stranger)
         await self._call.write(self._translator.uploaded(self._rpc, blob | {"media_type": self._media_type}))
 
@@ -95,8 +94,3 @@ async def download(unary: UnaryCalls, translator: Translator, rpc: Rpc, operatio
     for number, _ in enumerate(range(0, blob.size, BLOB_BYTES_MAX), 1):
         data, _ = codec.blob_of((await read(f"{operation.channel}/{number}")).payload)
         await call.write(response(media_type=blob.media_type, size=blob.size, data=data).SerializeToString())
-
-
-def _client_of(call: Call) -> Client:
-    port = call.peer().rpartition(":")[2]
-    return host_of(call.peer()), int(port) if port.isdecimal() else 0

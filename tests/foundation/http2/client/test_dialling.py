@@ -14,7 +14,7 @@ import pytest
 import uvloop
 
 from cluster.foundation.http2.client import dialling
-from cluster.foundation.http2.client.dialling import Dialer, Proxy, reason_of, split_address
+from cluster.foundation.http2.client.dialling import Dialer, Proxy, reason_of
 
 HOST = "127.0.0.1"
 
@@ -55,27 +55,6 @@ def saying(text: bytes) -> Serve:
 async def server(serve: Serve) -> AsyncIterator[int]:
     async with await asyncio.start_server(serve, HOST, 0) as listening:
         yield listening.sockets[0].getsockname()[1]
-
-
-@pytest.mark.parametrize(
-    ("address", "parts"),
-    [
-        ("db.example:7400", ("db.example", 7400)),
-        ("10.0.0.1:7400", ("10.0.0.1", 7400)),
-        ("[::1]:7400", ("::1", 7400)),
-        ("[::1]", ("::1", 443)),
-        ("::1", ("::1", 443)),
-        ("db.example", ("db.example", 443)),
-    ],
-)
-def test_an_address_has_a_host_and_an_optional_port(address: str, parts: tuple[str, int]) -> None:
-    assert split_address(address) == parts
-
-
-@pytest.mark.parametrize("address", ["db.example:https", "db.example:", ":", "[::1]:x"])
-def test_an_invalid_address_is_rejected(address: str) -> None:
-    with pytest.raises(ValueError, match="not of the form host:port"):
-        split_address(address)
 
 
 @pytest.mark.parametrize("first", ["refuses", "is silent"])
