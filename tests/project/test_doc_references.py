@@ -25,7 +25,8 @@ MODULES = [name for name in NAMES if name.endswith(".py") and not name.startswit
 FOR_MAINTAINERS = ("CONTRIBUTING.md", "chaos/", "docs/architecture.md", "docs/decisions/", "docs/internals/", "tests/")
 EXCEPTIONS = {
     *("CLOCK_BOOTTIME", "Date", "Enum", "HashKV", "INCR"),  # names in other systems
-    *("AddItem", "TooDearRefusal"),  # names in a typed gRPC service
+    *("AddItem", "AnswerPaid", "TooDearRefusal"),  # names in a typed gRPC service
+    *("AggregateMarket", "FeedMarket", "FindMarketListed", "WatchMarket", "WatchMarketListed"),  # and those of its queries
     "ARGS",  # an argument of make
     *("HTTPStatus.OK", "NaN"),  # values that clients send
     *("box.py", "deploy/moot.secrets", "shop/profiles.py", "tests/game.py"),  # the user's files

@@ -35,7 +35,7 @@ LONGER = {
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
     "documents/deploy/analysis.py:analyse": 96,
     "node/admin/spaces/documents.py:read_history": 75,
-    "node/admin/status.py:get_status": 99,
+    "node/admin/status.py:get_status": 97,
     "node/assembly/gateway.py:build_gateway": 84,
     "node/assembly/network.py:build_network": 133,
     "raft/state.py:State.__init__": 84,

@@ -70,7 +70,6 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
 
     voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
-    stopped = set(tolerance.stopped)
     no_help = frozenset(each.node for each in lagging).union(context.peer_refusals())
     # These nodes are alive, but do not count toward a quorum.
     useful = Tolerance(voters, alive, lambda shard: no_help) if no_help else tolerance
@@ -95,9 +94,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_leaderless": sorted(leaderless),
         "shards_under_replicated": sorted(under_replicated),
         "shards_without_quorum": tolerance.stopped,
-        "voters_missing": sorted(
-            {node for shard, halves in voters if shard in stopped for half in halves for node in half} - alive
-        ),
+        "voters_missing": sorted(_voters_in(voters, set(tolerance.stopped)) - alive),
         "recovery_unfinished": sorted(core.replica_set.recovery.pending_lost_nodes(core.clients.routes.is_led)),
         "shards_reserved": core.replica_set.recovery.reserved,
         "retired_copies": [
@@ -147,6 +144,10 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "upgrades": await background_upgrades(core) if is_observer else [],
         "expiries": [{"what": what, "at_ms": round(at_s * 1000)} for what, at_s in context.expiries().items()],
     }
+
+
+def _voters_in(voters: list[tuple[ShardId, Voters]], shards: set[ShardId]) -> set[NodeId]:
+    return {node for shard, halves in voters if shard in shards for half in halves for node in half}
 
 
 def _count_closed(core: NodeCore) -> int:

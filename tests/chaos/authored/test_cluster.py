@@ -16,7 +16,6 @@ import pytest
 from chaos.authored import single_node
 from chaos.authored.coverage import ENDED
 from chaos.authored.loading import NoSuchTest, load_test
-from chaos.authored.report import Failure
 from chaos.plans.faults import ClientRestart
 from chaos.sim.authored.plan import plan_of
 from chaos.sim.authored_seeds import draw_test, run_seed
@@ -26,25 +25,14 @@ from cluster.chaos import Actor, Chaos, Run, eventually, rule
 from cluster.chaos.declaration import read_declaration
 from cluster.examples.visitors import Visitors
 from tests.chaos.authored import planted, planted_documents
+from tests.chaos.authored.runners import HERE, found, moot
 from tests.chaos.sim.scenarios import reaching
 from tests.cli.terminal import environment
 from tests.seeds import extended, first_seed, share
 
 pytestmark = pytest.mark.slow
 
-HERE = Path(__file__).parent
 CARDS = f"{HERE.parents[1] / 'examples' / 'test_cards.py'}::Table"
-SEEDS_MAX = 20
-"""A planted bug is found within so many seeds."""
-
-
-def found(test: type[Chaos]) -> Failure:
-    """The first failure of a test with a planted bug."""
-    declaration = read_declaration(test)
-    failures = (run_seed(declaration, seed) for seed in range(1, SEEDS_MAX + 1))
-    failure = next(filter(None, failures), None)
-    assert failure is not None, f"{SEEDS_MAX} seeds do not show the bug"
-    return failure
 
 
 @pytest.mark.parametrize(
@@ -148,12 +136,6 @@ def test_a_game_of_timed_turns_reaches_its_end() -> None:
     usual = draw_authored(1, replace(plan_of(declaration, 1), steps=()))
     forgetful = replace(usual, faults=(), limits=replace(usual.limits, cache_bytes_max=1))
     assert run(forgetful).violation == "", "time waits for the alarms of a document that has left the memory"
-
-
-def moot(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "cluster", "chaos", "sim", *arguments]
-    given = environment(**variables)
-    return subprocess.run(command, cwd=HERE, env=given, capture_output=True, text=True, timeout=100, check=False)
 
 
 @pytest.mark.extended

@@ -17,7 +17,7 @@ from cluster.chaos import Chaos, World, answers, eventually, invariant, rule, se
 from cluster.chaos.declaration import read_declaration
 from tests.chaos.authored.audits import AUDITOR, Audit, Phase, Relay
 from tests.chaos.authored.deliveries import Deliveries, RacyDeliveries
-from tests.chaos.authored.test_cluster import HERE, found, moot
+from tests.chaos.authored.runners import HERE, found, moot
 from tests.chaos.sim.scenarios import SMALL
 from tests.seeds import first_seed
 
