@@ -558,6 +558,7 @@ class GetStatusResponse(_message.Message):
     ROUND_TRIPS_US_FIELD_NUMBER: _builtins.int
     DISTANCES_MS_FIELD_NUMBER: _builtins.int
     BLOCKED_LINKS_FIELD_NUMBER: _builtins.int
+    SLOW_LINKS_FIELD_NUMBER: _builtins.int
     FAILING_SPACES_FIELD_NUMBER: _builtins.int
     UPGRADES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
@@ -581,7 +582,7 @@ class GetStatusResponse(_message.Message):
     healthy: _builtins.bool
     """Whether the cluster is healthy. This is true if the serving node has its data directory and the cluster metadata, and
     `shards_leaderless`, `shards_under_replicated`, `replicas_lagging`, `replicas_replaying`, `peer_problems` and
-    `shard_map_conflicts` are all empty, and `blocked_links` has no link between members.
+    `shard_map_conflicts` are all empty, and `blocked_links` and `slow_links` have no link between members.
     """
     documents_in_memory: _builtins.int
     """The number of documents in memory on the serving node."""
@@ -750,6 +751,10 @@ class GetStatusResponse(_message.Message):
         """The links from or to the serving node that carry heartbeats but not data."""
 
     @_builtins.property
+    def slow_links(self) -> _containers.RepeatedCompositeFieldContainer[Global___SlowLink]:
+        """The links from the serving node on which data has been waiting for at least five seconds."""
+
+    @_builtins.property
     def failing_spaces(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailingSpace]:
         """Up to 100 spaces that have failed commands that nobody retries, in the shards that this node leads. Empty unless the caller
         is an observer.
@@ -815,12 +820,13 @@ class GetStatusResponse(_message.Message):
         round_trips_us: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         distances_ms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         blocked_links: _abc.Iterable[Global___BlockedLink] | None = ...,
+        slow_links: _abc.Iterable[Global___SlowLink] | None = ...,
         failing_spaces: _abc.Iterable[Global___FailingSpace] | None = ...,
         upgrades: _abc.Iterable[Global___BackgroundUpgrade] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "distances_ms", b"distances_ms", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "distances_ms", b"distances_ms", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "slow_links", b"slow_links", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015
@@ -1995,6 +2001,36 @@ class PeerProblem(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PeerProblem: _TypeAlias = PeerProblem  # noqa: Y015
+
+@_typing.final
+class SlowLink(_message.Message):
+    """One direction of a link that works, but carries less than the sender has to send."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SENDER_FIELD_NUMBER: _builtins.int
+    RECEIVER_FIELD_NUMBER: _builtins.int
+    BYTES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    sender: _builtins.str
+    """The ID of the node on which the data waits."""
+    receiver: _builtins.str
+    """The ID of the node or router for which it waits."""
+    bytes_per_second: _builtins.int
+    """The rate at which the link has delivered data meanwhile."""
+    def __init__(
+        self,
+        *,
+        sender: _builtins.str = ...,
+        receiver: _builtins.str = ...,
+        bytes_per_second: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_per_second", b"bytes_per_second", "receiver", b"receiver", "sender", b"sender"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SlowLink: _TypeAlias = SlowLink  # noqa: Y015
 
 @_typing.final
 class BlockedLink(_message.Message):

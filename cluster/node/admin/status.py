@@ -32,7 +32,7 @@ from cluster.node.admin.shards.replication import is_awaiting_hosts
 from cluster.node.admin.spaces.failures import failing_spaces
 from cluster.node.admin.spaces.upgrades import background_upgrades
 from cluster.node.core.node_core import NodeCore
-from cluster.node.core.replicas.lagging import LaggingFollower
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, LaggingFollower
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring.resource_usage import MEBIBYTE
 from cluster.raft.messages import Configuration
@@ -64,8 +64,8 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     maintenance = current_maintenance(context)
     lagging = lagging_replicas(context)
     problems = peer_problems(context)
-    blocked_links = core.network.paths.list_blocked()
-    is_blocked = any(not is_router(sender) and not is_router(receiver) for sender, receiver in blocked_links)
+    links = _troubled_links(core)
+    has_bad_link = any(not any(map(is_router, (row["sender"], row["receiver"]))) for rows in links.values() for row in rows)
     map_conflicts = context.map_conflicts()
 
     voters = [each async for each in in_pieces(voters_by_shard(core))]
@@ -118,7 +118,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
         "failure_domains": _failure_domains(context, alive, useful, tolerance),
         "shard_map_version": core.routing.map.version,
-        "healthy": served and not (lagging or replaying or problems or is_blocked or is_store_missing or map_conflicts),
+        "healthy": served and not (lagging or replaying or problems or has_bad_link or is_store_missing or map_conflicts),
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(core),
@@ -128,7 +128,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
             for each in lagging[:LAGGING_SHOWN_MAX]
         ],
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
-        "blocked_links": [{"sender": sender, "receiver": receiver} for sender, receiver in blocked_links],
+        **links,
         "shard_map_conflicts": map_conflicts,
         "round_trips_us": _round_trips_us(core),
         "distances_ms": {peer: ms for peer, ms in core.replica_set.placement.distances.round_trips if ms},
@@ -148,6 +148,16 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
 
 def _voters_in(voters: list[tuple[ShardId, Voters]], shards: set[ShardId]) -> set[NodeId]:
     return {node for shard, halves in voters if shard in shards for half in halves for node in half}
+
+
+def _troubled_links(core: NodeCore) -> dict[str, list[Row]]:
+    """Return the links that are blocked or too slow."""
+    blocked = core.network.paths.list_blocked()
+    slow = core.network.queues.find_saturated(LAGGING_AFTER_MS, core.now_ms)
+    return {
+        "blocked_links": [{"sender": sender, "receiver": receiver} for sender, receiver in blocked],
+        "slow_links": [{"sender": core.node, "receiver": peer, "bytes_per_second": slow[peer]} for peer in sorted(slow)],
+    }
 
 
 def _count_closed(core: NodeCore) -> int:
@@ -215,8 +225,13 @@ async def explain_node(context: AdminContext, request: Row) -> Row:
 
 
 def lagging_replicas(context: AdminContext) -> list[LaggingFollower]:
-    """Return the lagging followers that are not accepting this node's entries although their nodes are alive."""
-    found = context.core.replica_set.lagging.find_stalled(context.core.now_ms)
+    """Return the lagging followers that are not accepting this node's entries although their nodes are alive.
+
+    A follower behind a slow link is only waiting for its entries.
+    """
+    core = context.core
+    slow = core.network.queues.find_saturated(LAGGING_AFTER_MS, core.now_ms)
+    found = [each for each in core.replica_set.lagging.find_stalled(core.now_ms) if each.node not in slow]
     if not found:
         return []
     alive = {node.node for node in context.nodes() if node.state is State.ALIVE}

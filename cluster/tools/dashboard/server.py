@@ -71,6 +71,7 @@ STATUS_LEFT_OUT: Final = (
     "shards_changing",
     "peer_problems",
     "blocked_links",
+    "slow_links",
     "shard_map_conflicts",
     "halted",
     "recent_work",

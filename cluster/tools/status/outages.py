@@ -33,6 +33,7 @@ def outages(model: ClusterModel) -> Iterator[Finding]:
     yield from _mark_consequences(_halts(model), [*_report_blocked(model), *_leaderless(model, model.leaderless & halted)])
     yield from _replays(model)
     yield from _mark_consequences(_peer_problems(model), _lagging(model))
+    yield from map(_slow_link, model.data.get("slow_links", ()))
 
 
 def _mark_consequences(causes: Iterable[Finding], consequences: Iterable[Finding]) -> list[Finding]:
@@ -235,6 +236,17 @@ def _blocked_links(links: Sequence[Row]) -> Iterator[Finding]:
         text = f"data from {name_of(sender)} does not reach {names}, although heartbeats do, and reconnecting has not helped"
         severity = "warning" if only_routers else "error"
         yield finding(severity, "links", text, remedies.FOR_BLOCKED_LINK)
+
+
+def _slow_link(link: Row) -> Finding:
+    """Describe a link that cannot keep up. Between members, the receiver's replicas fall behind."""
+    text = (
+        f"the link from {name_of(link['sender'])} to {name_of(link['receiver'])} is too slow for the load: "
+        f"it carries {size(link['bytes_per_second'])}/s, and data is waiting"
+    )
+    if is_router(link["sender"]) or is_router(link["receiver"]):
+        return finding("warning", "links", text, remedies.FOR_SLOW_LINK)
+    return _error("links", text, remedies.FOR_SLOW_LINK)
 
 
 def _setting_mismatches(model: ClusterModel) -> Iterator[Finding]:

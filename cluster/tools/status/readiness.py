@@ -41,6 +41,9 @@ async def is_healthy(addresses: Sequence[NodeRoute]) -> str:
         for link in status.blocked_links:
             if not is_router(link.sender) and not is_router(link.receiver):
                 return f"data from {link.sender} does not reach {link.receiver}"
+        for slow in status.slow_links:
+            if not is_router(slow.sender) and not is_router(slow.receiver):
+                return f"the link from {slow.sender} to {slow.receiver} is too slow for the load"
         for conflict in status.shard_map_conflicts:
             return f"the nodes have different shard maps: {conflict}"
         if status.replicas_replaying:

@@ -12,6 +12,7 @@ from cluster.tools.status.halts import recovery_command, remedy_of
 from cluster.tools.status.model import ClusterModel
 
 FOR_BLOCKED_LINK = "check the MTU of this path (ping -M do -s 1472), and any firewall or proxy in front of peer_port"
+FOR_SLOW_LINK = "wait if this is a burst; otherwise add bandwidth, or write less"
 _RESTORE = "the only copy of shard 0 is corrupt, which rules out a recovery: moot backup restore --help"
 
 

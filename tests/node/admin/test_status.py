@@ -24,7 +24,7 @@ from cluster.node.admin.shards.document_time import set_document_speed
 from cluster.node.admin.shards.listing import list_shards
 from cluster.node.admin.status import UNREADABLE_SHOWN_MS, get_status, list_nodes, resource_usage_row, voters_by_shard
 from cluster.node.core.archiving.config import ArchiveConfig
-from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS
+from cluster.node.core.replicas.lagging import LAGGING_AFTER_MS, LaggingFollower
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.monitoring import resource_usage
 from cluster.node.monitoring.call_latency import LatencyHistogram
@@ -407,6 +407,17 @@ async def test_only_a_blocked_link_between_members_makes_the_cluster_unhealthy(m
         monkeypatch.setattr(node.core.network.paths, "list_blocked", [(sender, receiver)].copy)
         told = await status(node)
         assert (told["healthy"], told["blocked_links"]) == (healthy, [{"sender": sender, "receiver": receiver}])
+
+
+async def test_a_replica_behind_a_slow_link_is_reported_as_that_and_not_as_stalled(monkeypatch):
+    node = World(nodes=1, shards=1, replication_factor=1).start().node
+    monkeypatch.setattr(node.core.replica_set.lagging, "find_stalled", lambda now_ms: [LaggingFollower(1, 2, "n1", 7, 0)])
+    assert (await status(node))["replicas_lagging"]
+
+    monkeypatch.setattr(node.core.network.queues, "find_saturated", lambda *_: {"n1": 500})
+    told = await status(node)
+    assert (told["healthy"], told["replicas_lagging"]) == (False, [])
+    assert told["slow_links"] == [{"sender": "n1", "receiver": "n1", "bytes_per_second": 500}]
 
 
 async def test_lost_code_is_reported_with_the_spaces_that_need_it(monkeypatch):

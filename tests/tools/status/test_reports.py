@@ -76,6 +76,16 @@ def test_blocked_links_are_a_warning_if_they_lead_only_to_routers(receivers, sev
     assert about("links", data, "severity") == [severity]
 
 
+@pytest.mark.parametrize(("receiver", "severity"), [(ROUTER, "warning"), ("n2", "error")])
+async def test_a_slow_link_is_named_with_its_rate(receiver, severity):
+    links = [link("n1", receiver) | {"bytes_per_second": 512_000}]
+    data = cluster_of() | {"slow_links": links}
+    assert about("links", data, "severity") == [severity]
+    assert "too slow for the load: it carries 500" in about("links", data, "text")[0]
+    nodes = StubNodes("n1", GetStatus={"healthy": True, "shard_map_version": 1, "slow_links": links})
+    assert ("too slow" in await is_healthy(nodes.routes)) == (severity == "error")
+
+
 def test_the_member_with_the_most_blocked_links_to_members_is_cut_off():
     assert find_cut_off([link("n1", "n3"), link("n3", "n2")]) == {"n3"}
     assert find_cut_off([link("n1", ROUTER)]) == set()

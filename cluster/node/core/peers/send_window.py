@@ -20,11 +20,14 @@ BYTES_FIRST: Final = 64 * 1024
 BYTES_MAX: Final = 16 * 1024 * 1024
 """Enough for 100 MiB/s at a round trip of 150 ms."""
 QUEUE_MS_MIN: Final = 50.0
-"""The tolerated queueing delay is one round trip, but at least this, because an acknowledgement also waits for two turns."""
+"""The tolerated queueing delay is half a round trip, but at least this, because an acknowledgement also waits for two turns."""
 PERIOD_MS: Final = 500.0
 """The measurements of the current and the previous period count."""
 TOGETHER_MS: Final = 1.0
 """Acknowledgements that are no further apart have arrived together."""
+BUSY_SHARE: Final = 0.4
+"""If more of the recent acknowledgements arrive together, busy nodes set their pace. A full link would spread them out."""
+RECENT_MARKS: Final = 16
 MARKS: Final = 4
 """The number of acknowledgements that are requested per window of data."""
 
@@ -66,6 +69,7 @@ class SendWindow:
         self._flying_bytes = 0
         self._batch_bytes = 0
         """What has been acknowledged together with the latest mark."""
+        self._batched_share = 0.0
         self._base_ms = math.inf
         """The round trip without this node's own queue."""
         self._best_bytes = 0.0
@@ -105,6 +109,7 @@ class SendWindow:
         while self._marks and self._marks[0].sent <= sent:
             mark = self._marks.popleft()
             self._flying_bytes -= mark.size
+            self._batched_share += (bool(self._batch_bytes) - self._batched_share) / RECENT_MARKS
             self._batch_bytes += mark.size
             self._resize(self._measure(mark, now_ms), now_ms)
 
@@ -114,13 +119,14 @@ class SendWindow:
         if self.size == BYTES_MIN:
             self._base_ms = math.inf  # so small a window causes no queue, so the path has become longer
         self._base_ms = min(self._base_ms, self._round_trip_ms() or took_ms, took_ms)
-        target_ms = self._base_ms + max(self._base_ms, QUEUE_MS_MIN)
+        target_ms = self._base_ms + max(self._base_ms / 2, QUEUE_MS_MIN)
 
         # A burst is spread out by the link's rate. The lower bound limits the error if a shaper has let it pass at once.
         spread_ms = max(took_ms - self._base_ms, self._base_ms / 4)
         bytes_per_ms = max(mark.flying / took_ms, mark.burst / spread_ms)
-        # Acknowledgements that arrive together were delayed by a busy node. The link would have spread them out.
-        justified = max(bytes_per_ms * target_ms, 2 * self._batch_bytes)
+        justified = bytes_per_ms * target_ms
+        if self._batched_share > BUSY_SHARE:
+            justified = max(justified, 2 * self._batch_bytes)
         if took_ms <= target_ms:
             return max(justified, self.size)
         return justified

@@ -60,6 +60,11 @@ class Wire:
         if for_ms < 1e9:
             self.now_ms = until_ms
 
+    def stall(self, for_ms):
+        """Hold back what would arrive in this time, as a pause or a lost packet does."""
+        self._events = sorted((max(at_ms, self.now_ms + for_ms), *rest) for at_ms, *rest in self._events)
+        self.run(for_ms)
+
     def end_turn(self):
         for items in self.turn.take().raft_now.values():
             self.send(*items)
@@ -136,9 +141,18 @@ def test_the_window_fills_a_fast_link_and_outlasts_a_pause(round_trip_ms, turn_m
     wire = Wire(50_000, round_trip_ms, turn_ms=turn_ms)
     wire.send(*[append(shard, NOISE * 2) for shard in range(15)])
     wire.run()
-    assert wire.now_ms < 1.05 * 30_000_000 / 50_000 + 5 * round_trip_ms + 10 * turn_ms
+    assert wire.now_ms < 1.05 * 30_000_000 / 50_000 + 6 * round_trip_ms + 15 * turn_ms
     wire.run(60_000)
     assert wire.time(append(1, NOISE)) < round_trip_ms / 2 + turn_ms + 21
+
+
+def test_occasional_stalls_do_not_open_the_window_of_a_thin_link():
+    wire = Wire(500, 70)
+    wire.send(*[append(1, NOISE) for _ in range(5)])
+    for _ in range(8):
+        wire.stall(300)
+        wire.run(700)
+        assert wire.queues._links[PEER].window.size < 2 * 500 * 120
 
 
 def test_the_window_follows_a_link_that_changes():
