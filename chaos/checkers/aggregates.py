@@ -36,10 +36,9 @@ if TYPE_CHECKING:
 
 SPACE = "score"
 WEIGHED = "Scores.weighed"
-"""A ranked index. The remainder of a document's number by 3 is how often it repeats a searched word."""
-SEARCHED = ("Scores.searched", WEIGHED)
-SEARCH = {"text": "score ev*"}
-"""The filter of every query on `SEARCHED`. It matches the documents with an even number."""
+"""A ranked index of two fields. If a match's number is 1 modulo 3, its title has a searched word. If 2, its title is exact."""
+SEARCHED = {"Scores.searched": {"text": "score ev*"}, WEIGHED: {"words": "score ev*"}}
+"""The filter of every query on these indexes. It matches the documents with an even number."""
 AGGREGATE = "Scores"
 
 

@@ -8,6 +8,7 @@ class Given(Record):
     number: int
     owner: Principal
     text: str = field.private()
+    title: str = field.private()
 
 
 class Score(Document, version=1):
@@ -35,7 +36,8 @@ class Score(Document, version=1):
     def given(self) -> Given | None:
         text = "Odd score" if self.number % 2 else "An even score"
         text += " score" * (self.number % 3)
-        return Given(self.name, self.number, self.owner, text) if self.number else None
+        title = "" if self.number % 2 else ("", "Top score", "Ev score")[self.number % 3]
+        return Given(self.name, self.number, self.owner, text, title) if self.number else None
 
 
 class Scores(Aggregate, source=Score.given):
@@ -49,4 +51,4 @@ class Scores(Aggregate, source=Score.given):
     ranked = measure.index("number")
     own = measure.index("number", of="owner")
     searched = measure.index("number", of="owner", words="text", disclose=True)
-    weighed = measure.index("number", of="owner", words="text", ranked=True, disclose=True)
+    weighed = measure.index("number", of="owner", words={"title": 5, "text": 1}, ranked=True, disclose=True)

@@ -93,7 +93,7 @@ class Watcher(SessionClient):
         self._step(WatchOpened(self._ticket, aggregates.SPACE, "", arguments=msgspec.json.encode(page.asked), query=name))
 
     def _drawn(self, name: str) -> dict[str, Any]:
-        where = aggregates.SEARCH if name in aggregates.SEARCHED else {}
+        where = aggregates.SEARCHED.get(name, {})
         return {"where": where, "limit": self._source.choice((1, 2, 5, 30)), "reverse": self._source.random() < 0.5}
 
     def _leave(self, watch: int) -> None:

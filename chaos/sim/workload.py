@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.checkers.aggregates import SEARCH, SEARCHED
+from chaos.checkers.aggregates import SEARCHED
 from chaos.plans.faults import SAFETY_MS
 from chaos.plans.operations import WASM_SPACES, ScheduledOperation
 from chaos.sim import wasm_residue
@@ -441,7 +441,7 @@ class AggregateWorkload(Workload):
             for later_ms in (0.0, 4.0, 8.0, 16.0):  # while other queries are being served
                 self._add(at_ms + later_ms, source.randrange(self.clients), Kind.QUERY, "score", "", "Scores", unary=True)
             index = source.choice(("Scores.ranked", "Scores.own", *SEARCHED))
-            where = SEARCH if index in SEARCHED else {}
+            where = SEARCHED.get(index, {})
             page = msgspec.json.encode({"where": where, "limit": source.choice((1, 2, 5)), "reverse": source.random() < 0.5})
             for _ in range(3):  # at the same time
                 self._add(at_ms, source.randrange(self.clients), Kind.QUERY, "score", "", index, page, unary=True)

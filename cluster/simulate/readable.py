@@ -17,7 +17,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.calls import Requests
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.documents.views.indexes import PAGE_SIZE_MAX, IndexQuery, Order, Scope
-from cluster.documents.views.ranking import weigh
+from cluster.documents.views.ranking import TITLE, weigh
 from cluster.documents.views.scoped_measures import ScopedMeasure
 from cluster.documents.views.terms import SearchFields
 from cluster.errors import PermissionDenied
@@ -133,12 +133,12 @@ class Reader:
         exports = None if instance is None else instance.exports
         assert exports is not None, "the document has a row"
         value = msgspec.json.decode(exports.shown())[export]
-        packed = search.pack(value)
+        if not search.is_ranked:
+            return sorted(search.pack(value).decode().split("\n")[1:-1])
+        packed, weights = weigh(search, value)
         terms = packed.decode().split("\n")[1:-1]
-        if search.is_ranked:
-            weights = weigh(search.text_of(value), packed)
-            terms = [f"{term} (weight {weight})" for term, weight in zip(terms, weights, strict=True)]
-        return sorted(terms)
+        weighed = [f"{term} (weights {list(weights[at :: len(terms)])})" for at, term in enumerate(terms)]
+        return sorted(weighed, key=lambda each: (each.startswith(TITLE), each))  # a word explains a leak better than a digest
 
     def _feed(self, space: str, aggregate: str) -> dict[str, Any]:
         values: dict[str, Any] = {}

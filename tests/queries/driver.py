@@ -151,7 +151,7 @@ class Driver:
     def check_unseen(self):
         """Repeat each kind of comparison that has had nothing to compare yet."""
         for check, kinds in (
-            (self.check_everything, {"where", "start", "stop", "reverse", "text", "prefix", "labels", "team"}),
+            (self.check_everything, {"where", "start", "stop", "reverse", "text", "words", "prefix", "labels", "team"}),
             (self.check_paging, {"after"}),
             (self.check_ranking, {"ranked after", "promotion"}),
             (self.check_race, {"race"}),
@@ -173,8 +173,8 @@ class Driver:
         if result.get("rows"):
             where = query.page["where"]
             self.seen.update(name for name in ("start", "stop", "reverse", "after") if query.page.get(name))
-            self.seen.update(name if name in ("text", "labels", "team") else "where" for name in where)
-            self.seen["prefix"] += where.get("text", "").endswith("*")
+            self.seen.update(name if name in ("text", "words", "labels", "team") else "where" for name in where)
+            self.seen["prefix"] += query.words.endswith("*")
             self.seen["ranked after"] += query.is_ranked and after is not None
         return result
 
@@ -211,7 +211,7 @@ class Driver:
             return
 
         key = before[-1]
-        repeated = f" {query.page['where']['text'].rstrip('*')}" * self.random.randint(1, 9)
+        repeated = f" {query.words.rstrip('*')}" * self.random.randint(1, 9)
         if "hush" not in repeated:  # no note may have the secret of another
             self.put(key, self.notes[key] | {"text": self.notes[key]["text"] + repeated})
             self._await_result(live)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import fnmatch
 import json
 import math
 import sqlite3
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import contextmanager
 from decimal import Decimal
-from fractions import Fraction
 
 from tests.queries.notes import INDEXES, SCOPED, VALUES
 
@@ -18,7 +18,7 @@ CREATE TABLE notes (
     key TEXT PRIMARY KEY, rank INT, title TEXT, price INT, places INT, weight REAL, due INT,
     labels TEXT, members TEXT, team TEXT, draft INT
 );
-CREATE VIRTUAL TABLE texts USING fts5(key UNINDEXED, text, tokenize = 'unicode61 remove_diacritics 2');
+CREATE VIRTUAL TABLE texts USING fts5(key UNINDEXED, heading, text, tokenize = 'unicode61 remove_diacritics 2');
 CREATE VIRTUAL TABLE occurrences USING fts5vocab(texts, instance);
 """
 EXPORTS = """
@@ -27,11 +27,9 @@ WITH exports AS (
     FROM notes WHERE ? OR NOT draft
 )
 """
-MOST_FREQUENT = """
-SELECT key, doc, max(times) FROM (SELECT doc, count(*) AS times FROM occurrences WHERE term GLOB ? GROUP BY doc, term)
-JOIN texts ON texts.rowid = doc GROUP BY doc
-"""
-"""For each note, how often it has the most frequent of the words that match a pattern."""
+COUNTS = "SELECT key, col, term, count(*) FROM occurrences JOIN texts ON texts.rowid = doc GROUP BY doc, col, term"
+EXACT = 10**6
+"""The score of an exact title, which exceeds all others."""
 SCALARS = {
     "notes": "count(*)",
     "ranks": "ifnull(sum(rank), 0)",
@@ -53,11 +51,24 @@ def decimal_text(thousandths, places):
     return f"{Decimal(thousandths) / 1000:.{places}f}"
 
 
-def weight(count, length):
-    """BM25 without word rarity, in 255ths. The average length is 100, and lengths grow in steps of the root of 2."""
-    rounded = math.floor(2 ** ((math.floor(2 * math.log2(length)) + 1) / 2))
-    k1, b = Fraction("1.2"), Fraction("0.75")
-    return math.floor(255 * count / (count + k1 * (1 - b + b * rounded / 100)))
+def weight(fields):
+    """The weight of a word, given the weight, the word's count and the length of each field. Divisors are in 256ths."""
+    frequency = 0
+    for field_weight, count, length in fields:
+        rounded = length if length < 16 else math.floor(2 ** ((math.floor(2 * math.log2(length)) + 1) / 2))
+        divisor = math.floor(256 * math.sqrt(rounded)) + math.floor(256 * rounded / 20)
+        frequency += count * (2**32 * field_weight // divisor)
+    return math.floor(8 * math.log2(frequency)) - 79
+
+
+def score(fields, query):
+    """The score of a note, given the weight and the counted words of each searched field."""
+    heaviest = max(field_weight for field_weight, _ in fields)
+    if (heaviest, Counter(query.rstrip("*").split())) in fields:
+        return EXACT
+    words = [word for _, counts in fields for word in counts]
+    weights = {word: weight([(each, counts[word], counts.total()) for each, counts in fields if counts]) for word in words}
+    return sum(max(map(weights.get, fnmatch.filter(words, pattern)), default=0) for pattern in set(query.split()))
 
 
 def comparable(result):
@@ -95,7 +106,7 @@ class Model:
             "INSERT INTO notes VALUES (:key, :rank, :title, :price, :places, :weight, :due, :labels, :members, :team, :draft)",
             row,
         )
-        execute("INSERT INTO texts VALUES (:key, :text)", row)
+        execute("INSERT INTO texts VALUES (:key, :heading, :text)", row)
 
     @contextmanager
     def supposing(self, writes):
@@ -127,13 +138,15 @@ class Model:
         return {"rows": rows[: query.page["limit"]], "more": len(rows) > query.page["limit"]}
 
     def scores(self, query):
-        """The score of each note that has a searched word, by key. Empty unless the query is ranked."""
+        """The score of each note, by key. Empty unless the query is ranked."""
         scores = Counter()
         if query.is_ranked:
-            lengths = dict(self._database.execute("SELECT doc, count(*) FROM occurrences GROUP BY doc").fetchall())
-            for pattern in set(query.page["where"]["text"].lower().replace("é", "e").split()):
-                for key, number, count in self._database.execute(MOST_FREQUENT, [pattern]):
-                    scores[key] += weight(count, lengths[number])
+            notes = defaultdict(lambda: defaultdict(Counter))
+            for key, name, word, count in self._database.execute(COUNTS):
+                notes[key][name][word] = count
+            for key, counts in notes.items():
+                fields = [(each, counts[name]) for name, each in INDEXES[query.index].weights.items()]
+                scores[key] = score(fields, query.words.lower().replace("é", "e"))
         return scores
 
     def place(self, query, row):
@@ -181,8 +194,8 @@ def _conditions(query, after):
     if index.scoped:
         yield "team = ?", where.pop("team")
 
-    if "text" in where:
-        yield "key IN (SELECT key FROM texts WHERE texts MATCH ?)", where.pop("text")
+    if words := where.pop(index.words_name, ""):
+        yield "key IN (SELECT key FROM texts WHERE texts MATCH ?)", f"{{{' '.join(index.weights)}}}: ({words})"
     for label in where.pop("labels", ()):
         yield "? IN (SELECT value FROM json_each(labels))", label
 

@@ -31,10 +31,23 @@ class Index(NamedTuple):
     searchable: bool = False
     scoped: bool = False
     ranked: bool = False
+    words: str | list[str] | dict[str, int] = "text"
+
+    @property
+    def weights(self):
+        """The weight of each searched field."""
+        if isinstance(self.words, dict):
+            return self.words
+        return dict.fromkeys([self.words] if isinstance(self.words, str) else self.words, 1)
+
+    @property
+    def words_name(self):
+        """The name under which a query gives its words."""
+        return self.words if isinstance(self.words, str) else "words"
 
     @property
     def source(self):
-        options = ['of="members"'] * self.personal + ['words="text", tags="labels", disclose=True'] * self.searchable
+        options = ['of="members"'] * self.personal + [f'words={self.words!r}, tags="labels", disclose=True'] * self.searchable
         options += ['scope="team", allow=Team.is_agent'] * self.scoped + ["ranked=True"] * self.ranked
         return f"measure.index({', '.join([*map(repr, self.by), *options])})"
 
@@ -44,13 +57,13 @@ INDEXES = {
     "agenda": Index(("due", "price")),
     "my_titles": Index(("title", "weight"), personal=True),
     "my_keys": Index((), personal=True),
-    "my_prices": Index(("price", "due"), personal=True, searchable=True),
+    "my_prices": Index(("price", "due"), personal=True, searchable=True, words=["heading", "text"]),
     "queue": Index(("rank",), searchable=True, scoped=True),
     "team_dues": Index(("due", "title"), scoped=True),
     "catalog": Index(("weight",), searchable=True),
     "due_titles": Index(("title", "due"), searchable=True),
-    "my_best": Index(("rank",), personal=True, searchable=True, ranked=True),
-    "team_best": Index(("price",), searchable=True, scoped=True, ranked=True),
+    "my_best": Index(("rank",), personal=True, searchable=True, ranked=True, words={"heading": 3, "text": 1}),
+    "team_best": Index(("price",), searchable=True, scoped=True, ranked=True, words=["text", "heading"]),
     "best": Index(("due", "title"), searchable=True, ranked=True),
 }
 MEASURES = {
@@ -91,6 +104,7 @@ class Entry(Record):
     text: str = field.private()
     members: list[Principal] = field.private()
     team: str | None = field.private()
+    heading: str = field.private()
 
 class Team(Document, space="teams"):
     gate = anyone
@@ -112,9 +126,9 @@ class Note(Document):
     @on.message
     def put(
         self, ctx: Command, rank: int, title: str, price: Decimal, weight: float, due: int | None,
-        labels: list[str], text: str, members: list[Principal], team: str | None, draft: bool,
+        labels: list[str], text: str, members: list[Principal], team: str | None, heading: str, draft: bool,
     ) -> None:
-        self.saved, self.draft = Entry(rank, title, price, weight, due, labels, text, members, team), draft
+        self.saved, self.draft = Entry(rank, title, price, weight, due, labels, text, members, team, heading), draft
 
     @on.delete
     def close(self, ctx: Command) -> bool:
@@ -126,7 +140,8 @@ class Note(Document):
         if it is None or (self.draft and not {code.exports_drafts}):
             return None
         return Entry(
-            it.rank + {code.bonus}, it.title, it.price, it.weight, it.due, list(it.labels), it.text, list(it.members), it.team
+            it.rank + {code.bonus}, it.title, it.price, it.weight, it.due, list(it.labels), it.text, list(it.members), it.team,
+            it.heading,
         )
 
 class Notes(Aggregate, source=Note.entry):
@@ -188,8 +203,13 @@ class Query:
         return f"Notes.{self.index}" if self.index else "Notes"
 
     @property
+    def words(self):
+        """The searched words, if any."""
+        return self.page["where"].get(INDEXES[self.index].words_name, "") if self.index in INDEXES else ""
+
+    @property
     def is_ranked(self):
-        return self.index in INDEXES and INDEXES[self.index].ranked and "text" in self.page["where"]
+        return bool(self.words) and INDEXES[self.index].ranked
 
     def asking(self, **changes):
         return replace(self, page=self.page | changes)
@@ -214,6 +234,7 @@ def draw_note(random, key):
         "due": random.choice([*VALUES["due"], None]),
         "labels": random.choices([*LABELS, secret], k=random.randrange(5)),
         "text": random.choice([" ", ", ", "\n"]).join([*random.choices(WORDS, k=length), secret]),
+        "heading": " ".join(random.choices(WORDS, k=random.choice((0, 1, 1, 2, 3)))),
         "members": random.choices(USERS, k=random.randrange(6)),
         "team": random.choice([*TEAMS, *TEAMS, None, "", "red\nred2"]),
         "draft": random.random() < 0.15,
@@ -234,7 +255,7 @@ def draw_query(random, name):
         words = random.sample([*WORDS, secret_of(random.choice(KEYS))], random.choice((1, 1, 2, 3)))
         if random.random() < 0.4:
             words[-1] = words[-1][: random.randint(1, 5)] + "*"
-        where["text"] = " ".join(words)
+        where[index.words_name] = " ".join(words)
     if index.searchable and random.random() < 0.3:
         where["labels"] = random.sample(LABELS, random.choice((1, 1, 2)))
 

@@ -15,8 +15,8 @@ pytestmark = pytest.mark.slow
 
 VIEWER = USERS[0]
 QUERIES = [
-    Query("my_best", VIEWER, {"where": {"text": "tea t*"}, "limit": 2}),
-    Query("team_best", VIEWER, {"where": {"text": "tea cake", "team": "red"}, "limit": 2, "reverse": True}),
+    Query("my_best", VIEWER, {"where": {"words": "tea t*"}, "limit": 2}),
+    Query("team_best", VIEWER, {"where": {"words": "tea cake", "team": "red"}, "limit": 2, "reverse": True}),
 ]
 VISIBLE = {"members": [VIEWER], "team": "red"}
 HIDDEN = {"members": USERS[1:], "team": "red2"}

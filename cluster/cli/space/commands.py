@@ -109,14 +109,15 @@ def show(cluster: Cluster, name: SpaceName) -> None:
     for aggregate, measures in schema.get("aggregates", {}).items():
         say(f"\naggregate {aggregate}: {', '.join(measures)}", hint=moot("space aggregate", name, aggregate))
     for index, ordered_by in schema.get("indexes", {}).items():
-        _print_index(name, index, ordered_by, schema.get("indexOptions", {}).get(index, {}))
+        weights = schema.get("queries", {}).get(index, {}).get("weights", {})
+        _print_index(name, index, ordered_by, schema.get("indexOptions", {}).get(index, {}), list(weights))
     for measure, scope in schema.get("scopedMeasures", {}).items():
         say(f"\nmeasure {measure}: for each {scope}", hint=moot("space aggregate", name, measure, f"{scope}=KEY"))
     for refusal, description in schema.get("refusals", {}).items():
         out.print(Text(f"refuses with {refusal}: {description['description']}", style="dim"))
 
 
-def _print_index(space: str, index: str, ordered_by: list[str], options: dict[str, Any]) -> None:
+def _print_index(space: str, index: str, ordered_by: list[str], options: dict[str, Any], searched: list[str]) -> None:
     """Print the fields and options of an index, and a command that queries it."""
     parts = [", ".join((*ordered_by, "key"))]
     conditions = []
@@ -124,7 +125,7 @@ def _print_index(space: str, index: str, ordered_by: list[str], options: dict[st
         parts.append(f"for each {scope}")
         conditions.append(f"{scope}=KEY")
     if words := options.get("words"):
-        parts.append(f"words in {words}")
+        parts.append(f"words in {', '.join(searched) or words}")
         conditions.append(f"{words}=WORDS")
     if options.get("ranked"):
         parts.append("best matches first")

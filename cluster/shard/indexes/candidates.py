@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Generator, Iterator
+from functools import partial
 from itertools import chain, cycle, islice
 from typing import Final
 
 from cluster.documents.views.indexes import Order, Range
-from cluster.documents.views.ranking import WEIGHT_LIMIT
+from cluster.documents.views.ranking import WEIGHT_LIMIT, exact_score
 from cluster.shard.indexes.store import IndexStore
 
 ENTRY_COST: Final = 32
@@ -41,8 +42,9 @@ class Candidates:
         self._at_once = at_once
         self._unread = len(wanted.patterns)
         """The number of patterns that `scores` does not reflect."""
-        is_ranked = order.search.is_ranked
-        self._postings = [store.postings(order.id, each, at_once, is_ranked=is_ranked) for each in wanted.patterns]
+        postings = partial(store.postings, order.id, count=at_once, is_ranked=order.search.is_ranked, is_old=not wanted.title)
+        self._postings = list(map(postings, wanted.patterns))
+        self._titles = postings(wanted.title) if wanted.title else iter(())
         self.scores: Scores | None = None
         self.level = WEIGHT_LIMIT * len(wanted.patterns) if wanted.sign else 0
         self.remaining: list[bytes] | None = None
@@ -85,6 +87,12 @@ class Candidates:
             self.remaining = list(self.scores)
             yield 1 + len(self.scores) // COPIES_PER_COST
             return
+
+        exact = exact_score(self._wanted.patterns)
+        for titled in self._titles:
+            for number in titled.keys() & self.scores.keys():
+                self.scores[number] = max(self.scores[number], exact)
+            yield ENTRY_COST + len(titled)
 
         levels = defaultdict[int, list[bytes]](list)
         pairs = iter(self.scores.items())

@@ -19,7 +19,9 @@ export const note = m.document({ gate: m.anyone, state: { text: m.str } });
 export const open = note.construct({ args: { text: m.str }, run(doc, ctx, { text }) { doc.text = text; } });
 export const entry = note.export({ returns: m.record("Entry", { text: m.str }), run: (doc) => ({ text: doc.text }) });
 const best = m.measure.index([], { words: "text", ranked: true });
-export const Notes = note.aggregate(entry, { gate: m.anyone, measures: { best } });
+const weighed = m.measure.index([], { words: { text: 5 }, ranked: true });
+const listed = m.measure.index([], { words: ["text"] });
+export const Notes = note.aggregate(entry, { gate: m.anyone, measures: { best, weighed, listed } });
 """
 SCRIPT = """import { simulate } from "moot-client/test";
 
@@ -43,6 +45,8 @@ def test_the_best_match_comes_first(folder):
     note = cls.simulate(key="a", text="tea cake")
     note.beside(cls, key="b", text="tea tea")
     assert [row["document"] for row in note.find("Notes.best", {"text": "tea"}).rows] == ["b", "a"]
+    assert [row["document"] for row in note.find("Notes.weighed", {"words": "tea"}).rows] == ["b", "a"]
+    assert [row["document"] for row in note.find("Notes.listed", {"words": "tea"}).rows] == ["a", "b"]
 
 
 @pytest.mark.extended

@@ -42,6 +42,7 @@ export const Board = shop.aggregate(row, { gate: m.anyone, measures: {
   ours: m.measure.count({ scope: "team", allow: member }),
   ranked: m.measure.index(["points"]),
   found: m.measure.index(["points"], { scope: "team", allow: member, words: "title", tags: "tags" }),
+  weighed: m.measure.index([], { words: { title: 5, tags: 1 }, ranked: true }),
 } });
 """
 PYTHON = """
@@ -94,6 +95,7 @@ class Board(Aggregate, source=Shop.row):
     ours = measure.count(scope="team", allow=Shop.member)
     ranked = measure.index("points")
     found = measure.index("points", scope="team", allow=Shop.member, words="title", tags="tags")
+    weighed = measure.index(words={"tags": 1, "title": 5}, ranked=True)
 """
 
 
@@ -112,7 +114,10 @@ def shop(installed):
 def test_both_languages_describe_requests_and_queries_alike(shop):
     typescript, python = (BundleLoader().load(each.encode()).schema() for each in (from_path(shop), from_source(PYTHON)))
     assert list(python["requests"]) == ["paid"]
-    assert len(python["queries"]) == 4
+    assert len(python["queries"]) == 5
+    weighed = python["queries"]["Board.weighed"]
+    assert weighed["where"] == {"words": {"type": "string"}}
+    assert (weighed["search"], weighed["weights"]) == (["words"], {"title": 5, "tags": 1})
     for part in ("requests", "queries", "$defs"):
         assert typescript[part] == python[part]
 

@@ -40,8 +40,8 @@ ANN, BEN = USERS = ["ann@acme", "ben@acme"]
 class Shard(StoredIndex):
     """A leader's index, and the exports that it was given."""
 
-    def __init__(self, source=SOURCE):
-        super().__init__(Stage(source).program.aggregates["Notes"])
+    def __init__(self, source=SOURCE, **options):
+        super().__init__(Stage(source, **options).program.aggregates["Notes"])
         self.entries = {}
 
     def put(self, key, entry):

@@ -2,15 +2,14 @@
 
 import pytest
 
-from cluster.documents.views.ranking import score_of, weigh
+from cluster.documents.views.ranking import score_of, title_pattern, weigh
 from cluster.documents.views.terms import SearchFields, matches
 
 FIELDS = SearchFields(words="text")
 
 
 def score(text, query):
-    packed = FIELDS.pack({"text": text})
-    return score_of(packed, weigh(text, packed), FIELDS.patterns({"text": query}))
+    return score_of(*weigh(FIELDS, {"text": text}), FIELDS.patterns({"text": query}), title_pattern(query))
 
 
 @pytest.mark.parametrize(
@@ -35,4 +34,4 @@ def test_a_prefix_scores_as_the_heaviest_of_its_words():
 
 
 def test_adjacent_ideographs_score_for_their_pair():
-    assert score("北京", "北京") > score("京北", "北京")
+    assert score("北京市", "北京") > score("京北市", "北京")

@@ -17,10 +17,10 @@ class Search:
     def __init__(self, *patterns, sign=-1, after=(), at_once=10):
         self.chunks = []
         order = SimpleNamespace(id="", search=SimpleNamespace(is_ranked=True))
-        self.candidates = Candidates(self, order, SimpleNamespace(patterns=patterns, sign=sign, after=after), at_once)
+        self.candidates = Candidates(self, order, SimpleNamespace(patterns=patterns, sign=sign, after=after, title=()), at_once)
         self.costs = list(self.candidates.read())
 
-    def postings(self, index, pattern, count, *, is_ranked):
+    def postings(self, index, pattern, count, *, is_ranked, is_old):
         for start in range(0, len(pattern), count):
             chunk = dict(pattern[start : start + count])
             self.chunks.append(len(chunk))

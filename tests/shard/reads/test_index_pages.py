@@ -100,7 +100,7 @@ def test_a_caller_with_few_documents_reads_no_postings(reads):
 def test_a_search_for_a_rare_word_skips_the_other_rows(source, reads):
     shard = Shard(source)
     shard.fill(30, "pie")
-    put(shard, 99, "tea")
+    put(shard, 99, "green tea")
     reads.clear()
     assert find(shard, "tea") == [99]
     assert reads == {"rows": 8, "postings": 1, "entries": 5}

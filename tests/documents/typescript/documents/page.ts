@@ -67,6 +67,11 @@ searched.value.count.toFixed();
 sorted.value.giver.trim();
 // @ts-expect-error: rows omit the searched text, unless it is a sort field
 searched.value.giver.trim();
+const Weighed = purse.aggregate(worth, { gate: anyone, measures: { all: measure.index([], { words: { giver: 5 }, ranked: true }) } });
+declare const weighed: Listed<typeof Weighed>[number];
+weighed.value.giver.trim();
+// @ts-expect-error: the export has no such field
+purse.aggregate(worth, { gate: anyone, measures: { all: measure.index([], { words: ["giver", "taker"] }) } });
 
 const { principal } = connect();
 club.subscribe((view) => view?.members[principal]?.talk?.votes[principal]);

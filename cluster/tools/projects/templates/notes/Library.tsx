@@ -6,7 +6,7 @@ import { client, newLinks, noteOf, SPACE, useAttempt } from "./client";
 type Row = IndexRow<{ title: string; changed: string }>;
 
 /** A live query for the notes that have all these words. The asterisk makes the last one a prefix. */
-const search = (text: string) => client.query<Row[]>(SPACE, "Library/mine", { where: { text: `${text}*` }, reverse: true });
+const search = (text: string) => client.query<Row[]>(SPACE, "Library/mine", { where: { words: `${text}*` }, reverse: true });
 
 async function createNote() {
   const key = crypto.randomUUID();
