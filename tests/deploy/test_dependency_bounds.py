@@ -26,7 +26,7 @@ DECLARED = [
 ]
 WARNINGS = "default,ignore::ResourceWarning,ignore:Passing a key that is not a jwt.Key"
 """Shows announced breaks, except that of PyJWT 3, which the wheel does not admit."""
-NOT_DEPENDENCIES = {"moot", "pytest", *sys.stdlib_module_names}
+NOT_DEPENDENCIES = {"cluster", "moot", "pytest", *sys.stdlib_module_names}
 
 
 @pytest.mark.parametrize("requirement", DECLARED, ids=lambda each: each.name)
@@ -76,4 +76,4 @@ def test_a_node_serves_without_warnings(version, pins, installed, tmp_path):
     (ports,) = choose_ports(1, 3)
     printed = run(python, "-c", imports_of_dependencies(installed), cwd=tmp_path, env=variables)
     printed += run(python, "-P", Path(__file__).with_name("tour.py"), *map(str, ports), cwd=tmp_path, env=variables)
-    assert not re.findall(r".*\wWarning: .*", printed)
+    assert not re.search(r"\wWarning: ", printed), printed

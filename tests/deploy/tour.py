@@ -38,7 +38,7 @@ def use(address):
     operate("doc", "create", "counter/hits")
     assert json.loads(operate("doc", "send", "counter/hits", "add", '{"amount": 7}', "--json"))["answer"] == 7
     operate("authority", "add", "staff", "--cluster")
-    credentials = {"authorization": f"Bearer {operate('token', 'create', 'ann@staff').strip()}"}
+    credentials = {"authorization": f"Bearer {operate('token', 'create', 'ann@staff', '--ttl=1h').strip()}"}
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False
@@ -51,7 +51,8 @@ def use(address):
     http.close()
 
     with connect(f"wss://{address}/-/session", ssl=tls, subprotocols=["moot.v1"], proxy=None, open_timeout=WITHIN_S) as socket:
-        socket.send(json.dumps({"open": {}, "metadata": credentials}))
+        session = f"{time.time_ns() // 10**6:012x}70008000{0:012x}"  # a UUID of version 7
+        socket.send(json.dumps({"open": {"session": session}, "metadata": credentials}))
         answer = json.loads(socket.recv(WITHIN_S))
         assert answer.get("opened", {}).get("principal") == "ann@staff", answer
 
@@ -60,7 +61,7 @@ def main(client_port, peer_port, gossip_port):
     settings = ["--node-id=n1", "--data-dir=data", "--shutdown-delay-ms=0"]
     settings += [f"--client-port={client_port}", f"--peer-port={peer_port}", f"--gossip-port={gossip_port}"]
     address = f"127.0.0.1:{client_port}"
-    run("node", "init", *settings)
+    run("node", "init", "--secure", *settings)
     with subprocess.Popen([sys.executable, "-m", "moot", "node", "start", *settings]) as node:
         try:
             deadline = time.monotonic() + WITHIN_S
