@@ -1,6 +1,7 @@
 """Runners for the chaos tests that authors write for their own documents (`cluster.chaos`).
 
 loading.py      loads a test from a file
+project.py      finds the classes of the project around a test
 single_node.py  runs a test on `simulate()`: one node, with restarts, disconnects and delayed messages
 subject.py      follows the documents under test, and runs the checks on them
 copies.py       copies a state into the classes that a test imported

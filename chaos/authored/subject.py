@@ -24,7 +24,7 @@ from itertools import islice
 from typing import Any, Final
 
 from chaos.authored.checks import check
-from chaos.authored.code import Version, classes_of, creations_of, space_in, version_of, versions_of
+from chaos.authored.code import Version, classes_of, creations_of, lineage_of, space_in, version_of, versions_of
 from chaos.authored.copies import copy_as
 from chaos.authored.coverage import ChaosCoverage
 from chaos.authored.effects import Effect, settle
@@ -191,7 +191,7 @@ class _OneDocument(Subject):
         super().__init__(test, declaration, document, coverage)
         self.watched = document
         self._instance: DocumentInstance | None = None
-        self._classes = {version_of(cls).program.code_hash: cls for cls in (declaration.document, *declaration.later)}
+        self._classes = {version_of(cls).program.code_hash: cls for cls in lineage_of(declaration)}
 
     def covers(self, document: DocumentId) -> bool:
         return document == self.document

@@ -73,6 +73,17 @@ def load(path: Path | str) -> type[Document]:
     return program.declaration.cls
 
 
+def load_first(path: Path) -> type[Document]:
+    """Like `load`, but return the first class if there is a choice."""
+    try:
+        return load(path)
+    except InvalidBundle as error:
+        choices = error.details.get("classes", "").split()
+        if not choices:
+            raise
+        return load(f"{path}:{choices[0]}")
+
+
 def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tuple[Bundle, Loaded]]:
     """Load each document class in the files as new code, or only the one that their entry selects.
 
@@ -196,12 +207,5 @@ class BundleFinder(MetaPathFinder, Loader):
 
     def _module(self, name: str) -> ModuleType | None:
         if not self._namespace:
-            try:
-                cls = load(self._path)
-            except InvalidBundle as error:
-                choices = error.details.get("classes", "").split()
-                if not choices:
-                    raise
-                cls = load(f"{self._path}:{choices[0]}")  # any of the classes will load the modules
-            self._namespace = cls.__module__.partition(".")[0]
+            self._namespace = load_first(self._path).__module__.partition(".")[0]  # any class will load the modules
         return sys.modules.get(f"{self._namespace}.{name}")

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from chaos.authored.checks import answer_of, check, fail_handler, give
-from chaos.authored.code import classes_of, spaces_of
+from chaos.authored.code import classes_of, lineage_of, spaces_of
 from chaos.authored.progress import OnProgress, ProgressTracker
 from chaos.authored.report import moment
 from chaos.authored.steps import QUIET_MS, STEPS
@@ -186,7 +186,7 @@ def _rebuild(stage: SharedRunState) -> Simulation:
     declaration = stage.declaration
     subject = stage.histories.subject
     pasts = {document: log.exported for document, log in stage.histories.logs.items() if log.exported["commands"]}
-    newest = [declaration.document, *declaration.later][-1]
+    newest = lineage_of(declaration)[-1]
     if subject.watched is not None:
         simulation = Simulation(newest, subject.watched.key, None, 0, None, pasts[subject.watched])
         simulation.node.partition.isolate(simulation.document)
