@@ -393,7 +393,7 @@ EXITS: Final = {
         beside="class Totals(Aggregate, source=Subject.exported):\n"
         "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return {asks}\n\n"
         '    best = measure.top(3, by="rank")\n    listed = measure.index("name")\n'
-        '    searched = measure.index(words={"name": 5, "label": 1}, ranked=True)',
+        '    searched = measure.index(words={{"name": 5, "label": 1}}, ranked=True)',
     ),
 }
 _SHOW_ONLY_FIELDS: Final = ("read", "history", "identify")

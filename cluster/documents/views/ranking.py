@@ -53,7 +53,7 @@ def weigh(search: SearchFields, value: Any) -> tuple[bytes, bytes]:
     fields = search.text_fields
     columns = []
     units = []
-    titles = {}
+    titles: dict[bytes, None] = {}
     for name, field_weight in fields.items():
         text = search.text_of(value, name)
         occurrences = counted_terms(text)
