@@ -283,7 +283,7 @@ def _query(subject: Simulation) -> None:
             ask(name, by=VIEWER)
     with contextlib.suppress(PermissionDenied):
         for row in subject.find("Totals.listed", by=VIEWER).rows:
-            subject.find("Totals.searched", {"name": f"{row['value']['name']}*"}, by=VIEWER)
+            subject.find("Totals.searched", {"words": f"{row['value']['name']}*"}, by=VIEWER)
 
 
 def _identify(subject: Simulation) -> None:
