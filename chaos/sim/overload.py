@@ -60,7 +60,7 @@ EVERY_MS: Final = 100.0
 SMALL_WAITS_MS: Final = 400.0
 """The light user's maximum latency: a few time slices of work at each node on the path."""
 LEARNS_MS: Final = 1_000.0
-"""The time that the leader needs to learn the cost of these commands."""
+"""The time that a fully busy leader needs to learn the cost of these commands, by running one or two of each user."""
 ALL_WAIT_MS: Final = 4_500.0
 """The maximum latency for all users: twice the allowed queueing time, plus network delays."""
 WORKS: Final = 0.6
@@ -137,7 +137,7 @@ class Overload:
         self._answered()
         world.marks["overloads_refused"] += len(self._refused)
         if not self._moved:
-            self._check_shares(worked, began_ms + LEARNS_MS)
+            self._check_shares(worked, began_ms)
         world.run_until(world.now_ms + PAUSE_MS)
         before = len(self._refused)
         for number in range(AFTERWARDS):
@@ -197,17 +197,30 @@ class Overload:
         if (more := proposed() - before) > 0:
             raise Violation("overload", f"a leader with {UNAPPLIED_MAX} unapplied entries proposed {more} more messages")
 
-    def _check_shares(self, worked: float, learnt_ms: float) -> None:
-        """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
+    def _check_shares(self, worked: float, began_ms: float) -> None:
+        """Check utilization and latency. worked: the leader's utilization."""
         round_trip_ms = self._world.scenario.round_trip_ms
-        if worked < WORKS * (LOGGED_MS / (LOGGED_MS + round_trip_ms)):
+        busy = LOGGED_MS / (LOGGED_MS + round_trip_ms)
+        if worked < WORKS * busy:
             raise Violation("overload", f"an overloaded leader was busy for {100 * worked:.0f} % of the time")
-        if self._refused & self._small:
+
+        # Until one of its commands has run, nothing tells the light user from the greedy one.
+        answered_ms = {number: self._sent_ms[number] + self._waited_ms[number] for number in self._small}
+        known_ms = answered_ms[min(self._small)]
+        if any(answered_ms[number] >= known_ms for number in self._refused & self._small):
             raise Violation("overload", "a client with little load was rejected because of the load of other clients")
-        later = {number for number in self._small if self._sent_ms[number] >= learnt_ms}
-        for who, near_ms in ((later, SMALL_WAITS_MS), (set(self._waited_ms), ALL_WAIT_MS)):
-            most_ms = near_ms + WAIT_ROUND_TRIPS * round_trip_ms
-            if (waited_ms := max(self._waited_ms[number] for number in who)) > most_ms:
+
+        # Round trips prolong the learning, and with it the wait of the commands that were admitted on a wrong estimate.
+        learnt_ms = began_ms + LEARNS_MS / busy
+        for number, waited_ms in self._waited_ms.items():
+            if self._sent_ms[number] < learnt_ms:
+                most_ms = ALL_WAIT_MS + LEARNS_MS / busy - LEARNS_MS
+            elif number in self._small:
+                most_ms = SMALL_WAITS_MS
+            else:
+                most_ms = ALL_WAIT_MS
+            most_ms += WAIT_ROUND_TRIPS * round_trip_ms
+            if waited_ms > most_ms:
                 raise Violation("overload", f"a command waited {waited_ms:.0f} ms, but the limit is {most_ms:.0f} ms")
 
     def _create(self) -> None:
