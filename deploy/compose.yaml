@@ -9,6 +9,7 @@ x-node: &node
   stop_grace_period: 35s
   # A node uses at most one core. Limit its memory too, so that runaway document code cannot exhaust the machine.
   mem_limit: 2560m # see "Limit memory" in README.md
+  sysctls: {net.ipv4.tcp_slow_start_after_idle: 0} # see "Distant nodes" in README.md
   read_only: true
   tmpfs: ["/tmp:size=64m"]
   cap_drop: [ALL]

@@ -81,6 +81,8 @@ spec:
         runAsUser: 10001
         fsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
+        # Across regions, add this if the kubelet allows it. See "Distant nodes" in README.md.
+        # sysctls: [{name: net.ipv4.tcp_slow_start_after_idle, value: "0"}]
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -201,6 +203,8 @@ spec:
         runAsUser: 10001
         fsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
+        # Across regions, add this if the kubelet allows it. See "Distant nodes" in README.md.
+        # sysctls: [{name: net.ipv4.tcp_slow_start_after_idle, value: "0"}]
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

@@ -51,6 +51,7 @@ load.py       the load generator of `send`, `flood` and `grow`, a separate proce
 etcd.py       a local etcd cluster
 calls.py      a cheap generator of unary gRPC calls
 h2load.py     a wrapper for h2load, a load generator written in C
+tcp/          writes over real TCP with delays and a thin link, compared with etcd: `python -m chaos.bench.tcp`
 codec.py      compares msgspec with protobuf: `python -m chaos.bench.codec`
 frames.py     the savings and cost of compressing frames between nodes: `python -m chaos.bench.frames`
 """

@@ -7,6 +7,7 @@ import itertools
 import random
 import socket
 import ssl
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -159,6 +160,16 @@ def tune(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS_MAX)
+
+
+def tune_for_bulk(sock: socket.socket) -> None:
+    """Use BBR if the kernel permits it. It resumes at full speed after a pause, and does not fill a bottleneck's queue.
+
+    Other connections keep the default, because BBR nearly stops every ten seconds, which would show in the p99 of writes.
+    """
+    if hasattr(socket, "TCP_CONGESTION"):
+        with suppress(OSError):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"bbr")
 
 
 def reason_of(error: ssl.SSLError) -> str:

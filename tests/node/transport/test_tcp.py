@@ -12,6 +12,7 @@ from asyncio.subprocess import PIPE
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -33,6 +34,7 @@ from cluster.node.transport.peer_wire import (
     frame_header,
 )
 from cluster.node.transport.tcp_inbound import Inbound
+from cluster.node.transport.tcp_local import tune_for_bulk
 from cluster.node.transport.tcp_outbound import RETRY_FIRST_MS, RETRY_MAX_MS, STABLE_AFTER_MS, Backoff
 from tests.listening import TIMEOUT_S
 from tests.node.transport.recorder import CLUSTER, HOST, Peer, eventually, free_port, join, more_than
@@ -672,3 +674,18 @@ def test_retries_start_at_50_ms_and_grow_with_jitter_to_one_second() -> None:
     assert backoff.after_loss(lived_ms=STABLE_AFTER_MS - 1) > RETRY_FIRST_MS
     assert backoff.after_loss(lived_ms=STABLE_AFTER_MS) == 0
     assert backoff.after_failure() == RETRY_FIRST_MS
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_CONGESTION"), reason="only Linux lets a socket choose its congestion control")
+async def test_only_the_bulk_connection_asks_for_bbr_and_works_without_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    asked = []
+
+    def refuse(sock: socket.socket) -> None:
+        asked.append(sock.getsockname())
+        tune_for_bulk(Mock(setsockopt=Mock(side_effect=PermissionError)))
+
+    monkeypatch.setattr("cluster.node.transport.tcp_outbound.tune_for_bulk", refuse)
+    async with Peer("n1") as first, Peer("n2") as second:
+        first.connect(second)
+        await first.events.until(more_than(0, first.events.connected))
+        assert asked == [first.transport._links["n2"].lanes[Lane.BULK].connection._transport.get_extra_info("sockname")]
