@@ -56,7 +56,9 @@ class RegionSpread:
                     raise Violation(CHECKER, f"shard {shard} has come to depend on one {kind}: {_where(voters, domains)}")
 
     def find_avoidable_risk(self) -> Violation | None:
-        """Return a risk that placement has yet to remove, or None."""
+        """Return a risk that placement has yet to remove, or None. A shard without a leader could hide one."""
+        if leaderless := {each.shard for each in self._world.splits.shard_map.shards} - dict(_voters(self._world)).keys():
+            return Violation(CHECKER, f"shard {min(leaderless)} has no leader")
         return _find_avoidable_risk(self._world, self._levels, self._world.replication_factor)
 
 

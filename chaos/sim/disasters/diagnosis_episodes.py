@@ -110,7 +110,7 @@ async def status_without_region(stage: EpisodeContext) -> None:
     await _await_spread(stage, spread, spread.check_no_new_risk)
 
     await _admin(stage, "FreezePlacement", frozen=True)  # so that the status is still current when it is tested
-    status = await _status(stage, _is_at_rest)
+    status = await _steady_status(stage, set())
     keys = {shard: stage.key_in(shard) for shard in map(ShardId, range(1, world.scenario.limits.shards + 1))}
     region, _ = places[source.choice(world.first_names)]
     lost = [world.nodes[name] for name in world.first_names if places[name][0] == region]
