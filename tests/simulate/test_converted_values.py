@@ -108,7 +108,7 @@ def test_a_later_hook_can_undo_a_conversion_only_if_all_documents_have_had_it(wa
 
 def test_documents_that_could_not_revert_do_not_skip_a_conversion(wallet):
     space, visitors = released(wallet, wallet(2, 1, kind="int | None"))
-    assert not space.rollback().returns
+    assert "hold None in place of int cannot revert" in space.rollback().warnings[0]
     with pytest.raises(InvalidBundle, match="would skip the hook for version 1, which converts balance"):
         space.deploy(wallet(3, 100, {1: TO_CENTS}, kind="int | None"))
     space.deploy(wallet(3, 100, {2: TO_CENTS}, kind="int | None"))

@@ -121,11 +121,11 @@ def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> Non
     board = define(flat(1, "a")).Board.simulate()
     with pytest.raises(InvalidRequest, match="no earlier deployment"):
         board.rollback()
-    board.deploy(define(flat(2, "a", kind="str | None", default="None")).Board)
+    board.deploy(define(flat(2, "a", kind="str | None", default="None").replace("= 'a'", "= None")).Board)
     ann = board.visitor("ann@acme")
     ann.fill()
-    assert not board.rollback().returns
-    assert ann.view() == {"a": "a"}
+    assert "hold None in place of str cannot revert" in board.rollback().warnings[0]
+    assert ann.view() == {"a": None}
     with pytest.raises(InvalidBundle, match="write version=3"):
         board.deploy(define(flat(2, "a", "x")).Board)
     with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
@@ -134,7 +134,7 @@ def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> Non
 
 def test_a_rollback_warns_if_it_suspends_documents(define: Define) -> None:
     board = define(flat(1, "a")).Board.simulate()
-    board.deploy(define(flat(2, "a", "x", kind="str | None", default="None")).Board)
+    board.deploy(define(flat(2, "a", "x", kind="str | None", default="None").replace("= 'a'", "= None")).Board)
     ann = board.visitor("ann@acme")
     ann.fill()
     assert "suspended" in board.rollback().warnings[-1]

@@ -155,7 +155,7 @@ async def check_withdrawn_code_is_compared(space):
     wider = code(2, "a").replace("a: str =", "a: str | None =")
     (space.node.folder / "notes.py").write_text(wider.replace('field.public("")', 'field.private("")'))
     await space.node.json(f"space deploy {space.name} notes.py --force")
-    assert not (await space.node.json(f"space rollback {space.name} --force"))["returns"]
+    await space.node.json(f"space rollback {space.name} --force")
     (space.node.folder / "notes.py").write_text(wider.replace("version=2", "version=3"))
     assert "the audience of a grows" in (await space.node.moot(f"space deploy {space.name} notes.py")).err
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from cluster.documents.declaration.compatibility import Change
 from cluster.documents.declaration.renames import continued_fields
 from cluster.documents.deploy.checks.conversions import Conversion, find_conversions
-from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, members_lost, reject, undo_lost
+from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, misfit_values, reject, undo_lost
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.shard.model.code.deployments import Space
@@ -96,7 +96,7 @@ def _may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
         withdrawn = program(code)
         deployed = program(space.code_hash)
         blocking = undo_lost if space.cancels_work(code) else handlers_lost
-        if members_lost(withdrawn, deployed) or blocking(withdrawn, deployed):
+        if misfit_values(withdrawn, deployed) or blocking(withdrawn, deployed):
             yield code
 
 

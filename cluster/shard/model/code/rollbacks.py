@@ -19,7 +19,7 @@ from cluster.documents.deploy.version_check import (
     goes_back,
     handlers_changed,
     handlers_lost,
-    members_lost,
+    misfit_values,
     policies_withdrawn,
     undo_lost,
 )
@@ -39,6 +39,7 @@ _CONVERTED = (
     "that hook"
 )
 _STUCK = "documents that {} cannot revert, and are suspended until you deploy a version that has it"
+_TOO_WIDE = "documents that hold {} cannot revert, and may be suspended until you deploy a version that allows it"
 _MISFITS = "pending calls of {} fail if the earlier code rejects their arguments"
 
 
@@ -86,7 +87,7 @@ def rollback_target(space: Space) -> Deployment:
 class Rollback:
     """The rollback of a space that would happen now. Raises InvalidRequest, and the errors of `program`.
 
-    is_eased: whether the cluster can cancel pending work, and can revert the documents that hold no added member of an Enum.
+    is_eased: whether the cluster can cancel pending work, and can revert the documents that hold no value of a wider type.
     """
 
     def __init__(self, space: Space, program: ProgramOf, *, is_eased: bool = True) -> None:
@@ -152,8 +153,8 @@ class Rollback:
         if not self._returns and self._program(self._space.code_hash).changed_by(target):
             yield _STRANDS
         for code in self._reverting:
-            if members := members_lost(self._program(code), target, self._renames_back(code)):
-                yield _STUCK.format(f"hold {' or '.join(_distinct(members))}")
+            if values := misfit_values(self._program(code), target, self._renames_back(code)):
+                yield _TOO_WIDE.format(" or ".join(_distinct(values)))
 
     def _fits(self, code: bytes) -> bool:
         return goes_back(self._program(code), self._program(self._target), self._renames_back(code), narrows=self._is_eased)

@@ -18,7 +18,7 @@ FIELDS = {
     "y": ["a: str = field.public('')", "b: int = field.public(0)", "y: int = field.public(0)"],
     "swapped": ["a: int = field.public(0, was='b')", "b: str = field.public('', was='a')"],
     "exchanged": ["a: str = field.public('')", "b: int = field.public(0, was='x')", "x: int = field.public(0, was='b')"],
-    "wider": ["a: str | None = field.public(None)", "b: int = field.public(0)"],
+    "retyped": ["a: float = field.public(0.0)", "b: int = field.public(0)"],
     "moved": ["c: str | None = field.public(None, was='a')", "d: int = field.public(0, was='b')"],
     "required": [
         "a: str = field.public('')",
@@ -58,7 +58,7 @@ def test_a_rollback_drops_the_fields_of_just_the_codes_that_it_redirects(steps, 
         ("x exchanged", RollbackEffects(True)),
         ("plain moved", RollbackEffects(True, ("c",), ("a",))),
         ("required reused", RollbackEffects(True, ("b",), ("a", "b"))),
-        ("plain wider", RollbackEffects(False)),
+        ("plain retyped", RollbackEffects(False)),
     ],
 )
 def test_a_rollback_loses_only_the_renamed_fields_that_cannot_go_back(steps, effects):
