@@ -411,7 +411,7 @@ class NodeConfig:
         MUST_AGREE,
         Choice(REPLICATION_FACTORS),
         "The number of replicas of each shard. A shard with 3 replicas tolerates the failure of one node, and a shard with 5 "
-        "tolerates the failure of two. To raise it in an existing cluster, run `moot shards replicate`.",
+        "tolerates the failure of two. To change it in an existing cluster, run `moot shards replicate`.",
         change=NEW_CLUSTER,
         default=REPLICATION_FACTOR_DEFAULT,
     )

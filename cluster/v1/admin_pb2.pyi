@@ -3658,6 +3658,7 @@ class GetPlanRequest(_message.Message):
     CONFIGURE_SPACE_FIELD_NUMBER: _builtins.int
     ADD_AUTHORITY_FIELD_NUMBER: _builtins.int
     GIVE_UP_RETIRED_COPIES_FIELD_NUMBER: _builtins.int
+    RAISE_REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def deploy_space(self) -> Global___DeploySpaceRequest:
         """A deployment."""
@@ -3682,6 +3683,10 @@ class GetPlanRequest(_message.Message):
     def give_up_retired_copies(self) -> Global___GiveUpRetiredCopiesRequest:
         """The deletion of retired copies."""
 
+    @_builtins.property
+    def raise_replication_factor(self) -> Global___RaiseReplicationFactorRequest:
+        """A change to the replication factor."""
+
     def __init__(
         self,
         *,
@@ -3691,12 +3696,13 @@ class GetPlanRequest(_message.Message):
         configure_space: Global___ConfigureSpaceRequest | None = ...,
         add_authority: Global___AddAuthorityRequest | None = ...,
         give_up_retired_copies: Global___GiveUpRetiredCopiesRequest | None = ...,
+        raise_replication_factor: Global___RaiseReplicationFactorRequest | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "raise_replication_factor", b"raise_replication_factor", "rollback_space", b"rollback_space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "rollback_space", b"rollback_space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_authority", b"add_authority", "call", b"call", "configure_space", b"configure_space", "delete_space", b"delete_space", "deploy_space", b"deploy_space", "give_up_retired_copies", b"give_up_retired_copies", "raise_replication_factor", b"raise_replication_factor", "rollback_space", b"rollback_space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_call: _TypeAlias = _typing.Literal["deploy_space", "rollback_space", "delete_space", "configure_space", "add_authority", "give_up_retired_copies"]  # noqa: Y015
+    _WhichOneofReturnType_call: _TypeAlias = _typing.Literal["deploy_space", "rollback_space", "delete_space", "configure_space", "add_authority", "give_up_retired_copies", "raise_replication_factor"]  # noqa: Y015
     _WhichOneofArgType_call: _TypeAlias = _typing.Literal["call", b"call"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_call) -> _WhichOneofReturnType_call | None: ...
 
@@ -7462,16 +7468,20 @@ class RaiseReplicationFactorRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     replication_factor: _builtins.int
     """The number of replicas of each shard: 1, 3, 5 or 7."""
+    consent: _builtins.str
+    """The digest of the plan that the caller accepts. See GetPlan."""
     def __init__(
         self,
         *,
         replication_factor: _builtins.int = ...,
+        consent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["replication_factor", b"replication_factor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "replication_factor", b"replication_factor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

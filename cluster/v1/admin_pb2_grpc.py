@@ -630,9 +630,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RaiseReplicationFactor(self, request, context):
-        """Raises the replication factor. The call returns once the factor is stored, and the cluster then adds the missing replicas.
-        Repeating it has no effect. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the factor is not allowed or is lower than
-        the current one, and FAILED_PRECONDITION (reason TOO_FEW_NODES) if fewer nodes are active and alive.
+        """Raises the replication factor or, with consent, lowers it. The call returns once the factor is stored, and the cluster then
+        adds or removes replicas. Repeating it has no effect. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the factor is not
+        allowed, and FAILED_PRECONDITION (reason TOO_FEW_NODES) if too few nodes are active and alive for a higher one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

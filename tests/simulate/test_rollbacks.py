@@ -126,6 +126,15 @@ def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> Non
     ann.fill()
     assert "hold None in place of str cannot revert" in board.rollback().warnings[0]
     assert ann.view() == {"a": None}
+
+
+def test_code_after_a_rollback_that_reverts_nothing_must_continue_from_the_withdrawn_code(define: Define) -> None:
+    required = (
+        "    r: int = field.public()\n    @on.construct\n    def begin(self, ctx: Command) -> None:\n        self.r = 1\n"
+    )
+    board = define(flat(1, "a") + required).Board.simulate()
+    board.deploy(define(flat(2, "a", kind="str | None", default="None")).Board, force=True)
+    assert not board.rollback().returns
     with pytest.raises(InvalidBundle, match="write version=3"):
         board.deploy(define(flat(2, "a", "x")).Board)
     with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):

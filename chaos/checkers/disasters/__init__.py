@@ -9,7 +9,7 @@
 | safety_copies | a recovery changes a survivor only after it has saved a copy of its data | `safety_copies.py` |
 | repairs | when the operator has finished, every shard accepts commands | `chaos/sim/disasters/run.py` |
 | diagnoses | the claims of `moot status` are true, and its first remedy works | `diagnoses.py` |
-| replication | every shard reaches a raised replication factor, and `moot status` shows the progress | `replication.py` |
+| replication | every shard reaches a new replication factor, and `moot status` shows the progress | `replication.py` |
 | archives | an archive that `moot status` reports as complete can be restored | `archives.py` |
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |
 | archives | a point-in-time restore omits no archived command silently | `targets.py` |

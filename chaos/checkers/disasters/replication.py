@@ -1,4 +1,4 @@
-"""Checks that every shard reaches a raised replication factor, and that `moot status` reports the progress truthfully."""
+"""Checks that every shard reaches a new replication factor, and that `moot status` reports the progress truthfully."""
 
 from __future__ import annotations
 

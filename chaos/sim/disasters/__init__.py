@@ -39,7 +39,7 @@ plan_episodes.py       episodes in which a recovery or restore is planned from i
 range_episodes.py      episodes in which a recovery has two copies of a hash range
 remedy_episodes.py     episodes in which the usual remedy for a halt cannot work
 removal_episodes.py    episodes in which a recovery fails to keep or to stop a replica that it replaces
-replication_episodes.py episodes in which the operator raises the replication factor
+replication_episodes.py episodes in which the operator changes the replication factor
 rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
 restored_episodes.py   episodes in which a restored cluster is lost before its own archive is complete
 retention_episodes.py  episodes in which an outdated base seems to cover the range of a shard that has none

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.replication import check_progress, unfinished
 from chaos.plans.disasters import Blow
 from chaos.sim.disasters.injector import DisasterInjector
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, ConsentRequired
 from cluster.ids import NodeId, ShardId
 from cluster.tools.admin.replication import replicate
 from cluster.tools.status.status import overview_data
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1 = NodeId("n1")
+N2 = NodeId("n2")
 N3 = NodeId("n3")
 FIRST = ShardId(1)
 POLL_S = 0.2
@@ -35,7 +35,7 @@ async def factor_one_to_three(stage: EpisodeContext) -> None:
     await stage.write(times=5)
     for _ in range(source.choice((2, 3))):
         await stage.world.machines.add()
-    await _raise_under_writes(stage, 3, blows=source.randint(0, BLOWS_MAX))
+    await _change_under_writes(stage, 3, blows=source.randint(0, BLOWS_MAX))
     stage.destroy(N1)
     await stage.write()
 
@@ -43,8 +43,24 @@ async def factor_one_to_three(stage: EpisodeContext) -> None:
 async def factor_three_to_five(stage: EpisodeContext) -> None:
     """Six nodes on three hosts get a factor of 5, under faults. Then two nodes are lost."""
     await _pair_nodes(stage)
-    await _raise_under_writes(stage, 5, blows=stage.world.streams.named("replication").randint(1, BLOWS_MAX))
+    await _change_under_writes(stage, 5, blows=stage.world.streams.named("replication").randint(1, BLOWS_MAX))
     stage.destroy(N1, N3)
+    await stage.write()
+
+
+async def factor_five_to_three(stage: EpisodeContext) -> None:
+    """Six nodes on three hosts get a factor of 3, under faults. Then a host is lost."""
+    await _pair_nodes(stage)
+    await _change_under_writes(stage, 3, blows=stage.world.streams.named("replication").randint(1, BLOWS_MAX))
+    stage.destroy(N1, N2)
+    await stage.write()
+
+
+async def factor_three_to_one(stage: EpisodeContext) -> None:
+    """Three nodes get a factor of 1, under faults. Then all of them restart."""
+    await _change_under_writes(stage, 1, blows=stage.world.streams.named("replication").randint(1, BLOWS_MAX))
+    stage.restart(*stage.world.first_names)
+    await _reach(stage, 1)
     await stage.write()
 
 
@@ -52,7 +68,7 @@ async def raised_factor_restored(stage: EpisodeContext) -> None:
     """The factor is raised without faults. It must outlast a restart of all nodes, and a restore from the archive."""
     world = stage.world
     await _pair_nodes(stage)
-    await _raise_under_writes(stage, 5, blows=0)
+    await _change_under_writes(stage, 5, blows=0)
     stage.restart(*world.first_names)
     await _reach(stage, 5)
     await stage.complete_archive()
@@ -73,16 +89,21 @@ async def _pair_nodes(stage: EpisodeContext) -> None:
     await _reach(stage, world.replication_factor)
 
 
-async def _raise_under_writes(stage: EpisodeContext, factor: int, *, blows: int) -> None:
+async def _change_under_writes(stage: EpisodeContext, factor: int, *, blows: int) -> None:
     """Run the command until it succeeds, and wait until the cluster has the factor. blows: the number of faults meanwhile."""
     world = stage.world
     writer = world.loop.begin(_keep_writing(stage))
     faults = world.loop.begin(_disturb(stage, blows))
+    consent = ""
     while True:
-        with suppress(ClusterError):
-            await replicate(world.machines.routes, factor)
+        try:
+            await replicate(world.machines.routes, factor, consent)
             break
-        await asyncio.sleep(POLL_S)
+        except ConsentRequired as error:
+            consent = error.details["digest"]
+            world.replication_factor = factor  # until now, the checkers have demanded all copies
+        except ClusterError:
+            await asyncio.sleep(POLL_S)
     await _reach(stage, factor, is_calm=not blows)
     await faults
     await _reach(stage, factor)

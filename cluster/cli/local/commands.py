@@ -104,8 +104,9 @@ def up(
     If the cluster already exists, its stopped nodes are started. The command shows the cluster's status until Ctrl-C, which
     stops all nodes. Data is kept for the next `moot up`.
 
-    With --nodes, an existing cluster grows or shrinks. Nodes are decommissioned before they are removed, and a cluster cannot
-    shrink below its replication factor, which is 3 once it has three nodes. Repeat an interrupted command to complete it.
+    With --nodes, an existing cluster grows or shrinks. Nodes are decommissioned before they are removed, and three nodes get
+    a replication factor of 3. To shrink below the factor, first lower it with `moot shards replicate`. Repeat an interrupted
+    command to complete it.
 
     With --regions, the nodes of a new cluster are assigned to the regions a, b and c in turn, and labeled with them. A relay
     delays the traffic between regions, but not that of clients.

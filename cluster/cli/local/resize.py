@@ -37,7 +37,7 @@ async def resize(local: LocalCluster, count: int, flags: Sequence[str], timeout_
         raise CommandFailed(
             f"cannot shrink the cluster to {counted(count, 'node')}, because it keeps {factor} replicas of each shard",
             state="no node was removed",
-            next_step=f"keep at least {factor} nodes, or start another cluster elsewhere with --data DIR",
+            next_step=f"lower the replication factor first: {moot('shards replicate', replication_factor_of(count))}",
             code=Exit.REFUSED,
             reason="BLOCKED",
         )

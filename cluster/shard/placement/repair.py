@@ -189,12 +189,20 @@ def _too_many(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[N
     _, wanted = _voters_wanted(draft, shard)
     if len(voters) <= wanted:
         return None
-    leaving = min(voters, key=lambda voter: _removal_order(draft, report, voter))
+    healthy = _healthy(draft, report)
+    leaving = min(voters, key=lambda voter: (voter in healthy, _removal_order(draft, report, voter)))
     why = f"it has {counted(len(voters), 'voter')} and should have {wanted}"
-    if not _safe(draft, voters, leaving, None):
-        draft.explain(shard, State.BLOCKED, f"{why}, but a majority of the remaining voters is down")
+    staying = replace_voter(voters, leaving, None)
+    if len(healthy.intersection(staying)) <= len(staying) // 2:
+        draft.explain(shard, State.BLOCKED, f"{why}, but a majority of the remaining voters is down or behind")
         return None
     return Repair(shard, Cause.LEAVING, leaving, False, None, why)
+
+
+def _healthy(draft: Draft, report: ShardReport) -> set[NodeId]:
+    """Return the nodes of a shard's members that are known to be alive, and have caught up with the leader."""
+    caught_up = [member.node for member in report.status.members if member.lag <= draft.rules.catch_up_entries]
+    return {node for node in caught_up if not draft.away(node) and draft.view.nodes[node].liveness is Liveness.ALIVE}
 
 
 def _removal_order(draft: Draft, report: ShardReport, voter: NodeId) -> tuple[bool, bool, Crowding, bool, int, NodeId]:

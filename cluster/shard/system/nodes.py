@@ -87,7 +87,7 @@ class Settings(Struct, forbid_unknown_fields=True, frozen=True):
 
     To end a node's maintenance, send the node's name again with an end time in the past.
 
-    only_raises: whether to reject a replication factor below the current one. Sent only with log version 9.
+    expected_factor: the replication factor that the request assumes. Sent only with log version 9.
     """
 
     frozen: bool | None = None
@@ -95,7 +95,7 @@ class Settings(Struct, forbid_unknown_fields=True, frozen=True):
     replication_factor: Annotated[int, Meta(ge=1, le=7)] | None = None
     maintenance: Label | None = None
     maintenance_until_ms: Time | None = None
-    only_raises: bool | UnsetType = UNSET
+    expected_factor: int | UnsetType = UNSET
 
 
 def check(request: Registration | SetStanding) -> None:
@@ -137,13 +137,13 @@ def decide(request: NodeRequest, nodes: Nodes, epoch: int, shard_map: MapState |
 
 def settle(request: Settings, before: PlacementSettings, now_ms: int) -> PlacementSettings:
     """Return the placement settings after a request. Raises UnderMaintenance or InvalidRequest."""
-    factor = request.replication_factor
-    if request.only_raises is True and factor is not None and factor < before.replication_factor:
-        raise InvalidRequest(f"the replication factor is {before.replication_factor}, and cannot be lowered to {factor}")
+    factor = before.replication_factor
+    if request.expected_factor is not UNSET and factor not in (request.expected_factor, request.replication_factor):
+        raise InvalidRequest(f"another request has changed the replication factor to {factor}")
     if request.maintenance is not None:
         before.check_maintenance(request.maintenance, now_ms)
     given = {name: value for name in request.__struct_fields__ if (value := getattr(request, name)) is not None}
-    del given["only_raises"]
+    del given["expected_factor"]
     if "frozen_shards" in given:
         given["frozen_shards"] = tuple(sorted(set(given["frozen_shards"])))
     return msgspec.structs.replace(before, **given)

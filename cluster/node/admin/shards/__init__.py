@@ -6,7 +6,7 @@ replays.py         reports the replicas of this node that are replaying their lo
 moves.py           moves replicas and transfers leadership
 splits.py          splits a shard
 placement.py       explains replica placement, and freezes it
-replication.py     raises the replication factor
+replication.py     changes the replication factor
 recovery.py        recovers shards from permanent quorum loss
 safety_copy.py     saves a copy of the data directory before such a recovery
 retired_copies.py  describes, keeps and gives up retired copies

@@ -37,7 +37,7 @@ def check_conversions(space: Space, after: Program, program: ProgramOf) -> None:
     codes = codes_of(space.all_deployments)
     end = after.code_hash if space.lists(after.code_hash) else space.code_hash
     changes = list(_restored_source(space, after, program))
-    for code in dict.fromkeys([*space.predecessors(after.code_hash), *_may_be_stuck(space, program)]):
+    for code in dict.fromkeys([*space.predecessors(after.code_hash), *may_be_stuck(space, program)]):
         changes += find_mismatches(route_between(codes, code, end).back[::-1], after, program)
     if not space.lists(after.code_hash):
         for code in space.predecessors(after.code_hash):
@@ -89,7 +89,7 @@ def _confused_fields(line: Sequence[bytes], after: DocumentProgram, program: Pro
             yield Change(name, "upgrade", reason, f"write a hook: @on.upgrade(since={own})")
 
 
-def _may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
+def may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
     """Yield the later versions from which some documents may have failed to revert. Those skip to the next deployment."""
     deployments = space.all_deployments
     for code in [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]:

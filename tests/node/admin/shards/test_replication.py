@@ -1,4 +1,4 @@
-"""Tests for the admin call that raises the replication factor. The `factor-*` episodes test that shards then reach it."""
+"""Tests for the admin call that changes the replication factor. The `factor-*` episodes test that shards then reach it."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.errors import InvalidRequest, TooFewNodes
+from cluster.errors import ConsentRequired, InvalidRequest, TooFewNodes
 from cluster.gossip.messages import State
-from cluster.node.admin.shards.replication import is_awaiting_hosts, raise_replication_factor
+from cluster.node.admin.shards.replication import is_awaiting_hosts, prepare_factor
 from cluster.shard.map.nodes import MembershipState
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.shard.system.node_commands import MAP, place
@@ -27,6 +27,7 @@ class Node:
             SimpleNamespace(node=each["node"], state=State.DEAD if each["node"] in dead else State.ALIVE) for each in listed
         ]
         self.context = SimpleNamespace(core=SimpleNamespace(metadata=self), system_document=self, nodes=lambda: states)
+        self.context.cluster_id = "cluster"
 
     @property
     def factor(self):
@@ -44,8 +45,11 @@ class Node:
         await self.catch_up()
         return {"changed": self.current is not before}
 
-    async def replicate(self, factor):
-        return await raise_replication_factor(self.context, {"replication_factor": factor})
+    async def prepare(self, factor):
+        return await prepare_factor(self.context, {"replication_factor": factor})
+
+    async def replicate(self, factor, consent=""):
+        return await (await self.prepare(factor)).run(consent)
 
 
 async def test_the_factor_is_raised_once_and_a_repeat_needs_no_nodes():
@@ -56,12 +60,24 @@ async def test_the_factor_is_raised_once_and_a_repeat_needs_no_nodes():
     assert node.factor == 3
 
 
-async def test_a_node_with_outdated_metadata_does_not_lower_the_factor():
+async def test_the_factor_is_lowered_only_with_consent_to_that_change(monkeypatch):
+    monkeypatch.setattr(ClusterMetadata, "log_version", 9)
     node = Node("abcde", 1)
     node.commit("placement", replication_factor=5)
-    with pytest.raises(InvalidRequest, match="is 5, and cannot be lowered to 3"):
+    with pytest.raises(ConsentRequired, match="keeps 3 of its 5 replicas, so it tolerates the failure of 1 node instead of 2"):
         await node.replicate(3)
+    digest = (await node.prepare(3)).plan.digest
+    with pytest.raises(ConsentRequired, match="loses its data"):
+        await node.replicate(1, digest)
     assert node.factor == 5
+    assert [(await node.replicate(3, digest))["changed"] for _ in range(2)] == [True, False]
+    assert node.factor == 3
+
+
+async def test_the_factor_is_not_lowered_while_nodes_of_the_previous_release_may_run(monkeypatch):
+    monkeypatch.setattr(ClusterMetadata, "log_version", 8)
+    with pytest.raises(InvalidRequest, match="finish-upgrade"):
+        await Node("abc", 3).prepare(1)
 
 
 @pytest.mark.parametrize(("log_version", "factor"), [(8, 3), (9, 5)])
