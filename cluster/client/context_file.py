@@ -18,7 +18,6 @@ Invariant: tokens never appear in errors or in `repr` output.
 from __future__ import annotations
 
 import json
-import os
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -27,7 +26,7 @@ from typing import Any, Final
 from cluster.client.trust import cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.foundation.addresses import split_or_empty
-from cluster.foundation.durable_files import sync_file
+from cluster.foundation.durable_files import replace_file
 from cluster.foundation.http2.client.dialling import split_target
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal
@@ -85,7 +84,7 @@ class Context:
         return bool(self.ca or self.token or self.token_command)
 
     def encode(self) -> str:
-        """Serialize the context as TOML."""
+        """Serialize the context as TOML, in the layout that all releases share, which `tomli_w` cannot write."""
         lines = [f"format = {FORMAT}", f"addresses = [{', '.join(map(_quote, self.addresses))}]"]
         lines += [
             f"{name} = {_quote(value)}"
@@ -157,18 +156,7 @@ class Context:
 
     def save(self, path: Path) -> None:
         """Write the file atomically, with permissions for its owner only. Raises OSError."""
-        draft = path.with_name(f".{path.name}.{os.getpid()}")
-        draft.unlink(missing_ok=True)
-        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        try:
-            with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-                file.write(self.encode())
-                file.flush()
-                sync_file(file.fileno())  # otherwise a power failure could leave an empty file
-            draft.replace(path)
-        except BaseException:
-            draft.unlink(missing_ok=True)
-            raise
+        replace_file(path, self.encode().encode())
 
 
 def check_no_url(address: str) -> None:

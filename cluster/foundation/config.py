@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
-import json
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any, NoReturn
+
+import tomli_w
 
 from cluster import ids
 from cluster.errors import ConfigurationInvalid, InvalidName
@@ -1034,19 +1035,12 @@ class NodeConfig:
 
     def to_toml(self) -> str:
         """Serialize this configuration as a `moot.toml`, omitting default values."""
-        lines = []
-        for name, source in self.sources().items():
-            value = getattr(self, name)
-            if source != "default" and name not in _SHAPES:
-                lines.append(f"{name} = {_toml(value)}")
-        if self.initial_nodes:
-            lines += ["initial_nodes = [", *(f"    {_toml(str(node))}," for node in self.initial_nodes), "]"]
-        for name in _LISTS:
-            if items := getattr(self, name):
-                lines.append(f"{name} = [{', '.join(map(_toml, items))}]")
-        if self.labels:
-            lines += ["", "[labels]", *(f"{label} = {_toml(value)}" for label, value in self.labels.items())]
-        return "\n".join(lines) + "\n"
+        given = [name for name, source in self.sources().items() if source != "default" and name not in _SHAPES]
+        values = {name: getattr(self, name) for name in given}
+        collections = {name: getattr(self, name) for name in _LISTS}
+        collections["initial_nodes"] = [str(node) for node in self.initial_nodes]
+        collections["labels"] = dict(self.labels)
+        return tomli_w.dumps(values | {name: items for name, items in collections.items() if items})
 
 
 def settings() -> list[Setting]:
@@ -1191,10 +1185,6 @@ def _convert(name: str, value: Any, source: str) -> Any:
     except (TypeError, ValueError, AttributeError):
         _refuse(name, value, _SHAPES[name], source)
     return str(value) if isinstance(value, Path) else value
-
-
-def _toml(value: str | int) -> str:
-    return json.dumps(value, ensure_ascii=False)
 
 
 def _refuse_unknown(name: str, value: object, known: set[str], source: str) -> NoReturn:

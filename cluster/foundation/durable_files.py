@@ -62,10 +62,10 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
             yield file
             file.flush()
             sync_file(file.fileno())
+        draft.replace(path)
     except BaseException:
         draft.unlink(missing_ok=True)
         raise
-    draft.replace(path)
     sync_directory(path.parent)
 
 

@@ -15,19 +15,23 @@ import ssl
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-import h11
 import msgspec
 
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.foundation.access import Authority, SigningKey
 from cluster.foundation.decoding import UNDECODABLE
+from cluster.foundation.frozen_heap import drop_frames
+from cluster.foundation.http2.client.dialling import reason_of
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX, read_key_set
 from cluster.foundation.text_files import plain_pem
-from cluster.node.transport.dialling import hang_up
+
+if TYPE_CHECKING:
+    import httpx2
 
 TIMEOUT_S: Final = 5.0
 DISCOVERY: Final = "/.well-known/openid-configuration"
@@ -35,6 +39,7 @@ KEY_SET: Final = "/.well-known/jwks.json"
 """The fallback location of the keys for issuers without a discovery document. Auth0 and Supabase use this path."""
 OK: Final = 200
 NOT_FOUND: Final = 404
+_HEADERS: Final = {"accept": "application/json", "connection": "close"}
 
 ProposeMetadata = Callable[[dict[str, Any]], Awaitable[object]]
 """Submits an access change to the system document. Raises ClusterError."""
@@ -68,13 +73,8 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
             answer = await _get(keys_url, trust)
     except TimeoutError:
         raise _fetch_error(issuer, f"no complete response within {TIMEOUT_S:.0f} s") from None
-    except ssl.SSLCertVerificationError as error:
-        why = f"its certificate is not trusted ({error.verify_message}); for a private CA, pass --ca FILE"
-        raise _fetch_error(issuer, why) from None
     except (OSError, ValueError) as error:  # ValueError: an invalid certificate or host name
         raise _fetch_error(issuer, str(error) or type(error).__name__) from None
-    except h11.ProtocolError:
-        raise _fetch_error(issuer, "the response is not valid HTTP") from None
 
     if answer.status != OK:
         raise _fetch_error(issuer, f"{keys_url} returned status {answer.status}")
@@ -105,36 +105,59 @@ def _fetch_error(issuer: str, why: str) -> InvalidRequest:
 
 
 async def _get(url: str, trust: ssl.SSLContext) -> _HttpResponse:
-    """Send an HTTPS GET request. Raises OSError, ValueError, h11.ProtocolError or InvalidRequest."""
+    """Send an HTTPS GET request. Raises OSError, ValueError or InvalidRequest."""
     parts = urlsplit(url)
-    if parts.scheme != "https" or not parts.hostname or parts.username is not None:
+    if parts.scheme != "https" or not parts.hostname or parts.port == 0 or parts.username is not None:
         raise InvalidRequest(
             f"the URLs of an issuer and its keys must begin with https://, not {url!r}; for a local issuer, create a "
             "certificate and pass it with --ca FILE"
         )
 
-    reader, writer = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=trust)
-    try:
-        http = h11.Connection(h11.CLIENT)
-        headers = [("host", parts.netloc), ("accept", "application/json"), ("connection", "close")]
-        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        writer.write(http.send(h11.Request(method="GET", target=target, headers=headers)) or b"")
-        http.send(h11.EndOfMessage())
+    # Unlike a client, a transport follows no redirects, ignores the environment's proxies, and logs no requests.
+    transport = await asyncio.to_thread(_create_transport, trust)
+    import httpx2
 
-        status = 0
-        body = b""
-        while not isinstance(event := http.next_event(), h11.EndOfMessage):
-            if event is h11.NEED_DATA:
-                http.receive_data(await reader.read(KEY_SET_BYTES_MAX))
-            elif isinstance(event, h11.Response):
-                status = event.status_code
-            elif isinstance(event, h11.Data):
-                body += event.data
-                if len(body) > KEY_SET_BYTES_MAX:
-                    raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
-        return _HttpResponse(status, body)
-    finally:
-        hang_up(writer)
+    try:
+        async with transport:
+            response = await transport.handle_async_request(httpx2.Request("GET", url, headers=_HEADERS))
+            body = b""
+            async with aclosing(response):
+                async for piece in response.aiter_raw():
+                    body += piece
+                    if len(body) > KEY_SET_BYTES_MAX:
+                        raise InvalidRequest(f"the response from {url} exceeds {KEY_SET_BYTES_MAX} bytes")
+            return _HttpResponse(response.status_code, body)
+    except httpx2.ProtocolError as error:
+        _drop_all_frames(error)
+        raise ValueError("the response is not valid HTTP") from None
+    except (httpx2.TransportError, httpx2.InvalidURL) as error:
+        raise OSError(_reason(error)) from None
+
+
+def _create_transport(trust: ssl.SSLContext) -> httpx2.AsyncHTTPTransport:
+    """Create a transport. The first call blocks to load the library, which nodes without an issuer never need."""
+    import httpx2
+
+    return httpx2.AsyncHTTPTransport(verify=trust)
+
+
+def _drop_all_frames(error: BaseException) -> None:
+    """Drop the frames of an error and of its causes. Those of `h11` form a cycle, which holds the whole trust store."""
+    if cause := error.__cause__ or error.__context__:
+        _drop_all_frames(cause)
+    drop_frames(error)
+
+
+def _reason(error: BaseException) -> str:
+    """Describe the error of the operating system or of TLS that the library has wrapped."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is not trusted ({error.verify_message}); for a private CA, pass --ca FILE"
+    if isinstance(error, BaseExceptionGroup):  # one for each address
+        return _reason(error.exceptions[0])
+    cause = error.__cause__ or error.__context__
+    if cause is None or getattr(error, "errno", None):
+        return reason_of(error)
+    return _reason(cause)
 
 
 class _Attempt(NamedTuple):

@@ -94,6 +94,13 @@ def test_a_saved_context_is_for_its_owner_only_and_replaces_the_old_one(tmp_path
         Context.load(tmp_path / "none.toml")
 
 
+def test_a_failed_save_leaves_no_copy_of_the_token(tmp_path):
+    (tmp_path / "prod.toml").mkdir()
+    with pytest.raises(IsADirectoryError):
+        Context(("h:1",), token=TOKEN).save(tmp_path / "prod.toml")
+    assert [each.name for each in tmp_path.iterdir()] == ["prod.toml"]
+
+
 def test_a_user_without_a_home_directory_uses_files_and_learns_why_saving_fails(tmp_path, monkeypatch):
     def unknown(uid):
         raise KeyError(uid)

@@ -27,6 +27,7 @@ TOOLS = [ROOT / tool for tool in HOOK["DEVELOPER_TOOLS"]]
 PACKAGES = {"cluster": "moot", "chaos": "moot/harness"}
 """Folders of the repository, and what they are called in the wheel."""
 RUNTIME_MODULES = {
+    "aiohappyeyeballs",
     "bson",
     "content_types",
     "cryptography",
@@ -40,6 +41,7 @@ RUNTIME_MODULES = {
     "grpc_status",
     "h11",
     "hpack",
+    "httpx2",
     "jwt",
     "msgspec",
     "prometheus_client",
@@ -48,6 +50,7 @@ RUNTIME_MODULES = {
     "rocksdict",
     "sortedcontainers",
     "starlette",
+    "tomli_w",
     "typer",
     "uvicorn",
     "uvloop",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -42,11 +43,15 @@ class LocalIssuer:
         await writer.drain()
 
 
+def issuer_context() -> ssl.SSLContext:
+    """The server's side of TLS."""
+    return gateway_context(AUTHORITY.sign_gateway("c1", "issuer", ("127.0.0.1",)))
+
+
 @asynccontextmanager
 async def local_issuer() -> AsyncIterator[LocalIssuer]:
     """It has a certificate for 127.0.0.1, which only those trust who know `ca`."""
     issuer = LocalIssuer()
-    tls = gateway_context(AUTHORITY.sign_gateway("c1", "issuer", ("127.0.0.1",)))
-    async with listening(issuer.serve, tls) as port:
+    async with listening(issuer.serve, issuer_context()) as port:
         issuer.base = f"https://127.0.0.1:{port}"
         yield issuer

@@ -1,17 +1,20 @@
 """Tests that a failed fetch of an issuer's keys names its cause."""
 
 import asyncio
-from types import SimpleNamespace
+import gc
+import socket
+from contextlib import suppress
 
+import h11
 import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.foundation.security.certificates import CertificateAuthority
+from cluster.foundation.security.key_sets import KEY_SET_BYTES_MAX
 from cluster.node import issuer_keys
 from cluster.node.issuer_keys import DISCOVERY, KEY_SET, fetch_keys
-from tests.listening import TIMEOUT_S
-from tests.node.issuer import local_issuer
-from tests.router.scripted import Transport
+from tests.listening import TIMEOUT_S, listening
+from tests.node.issuer import issuer_context, local_issuer
 
 
 def page(status, body=b""):
@@ -45,6 +48,20 @@ async def test_an_unusable_response_is_named(issuer, pages, cause):
     assert f"{cause}; if nodes cannot reach the issuer" in await cause_of(issuer.base, issuer.ca)
 
 
+async def test_an_invalid_response_leaves_no_reference_cycle(issuer):
+    def parser_errors():
+        return [each for each in gc.get_objects() if type(each) is h11.RemoteProtocolError]
+
+    issuer.pages = {DISCOVERY: b"nonsense\r\n\r\n"}
+    gc.disable()
+    try:
+        before = parser_errors()
+        await cause_of(issuer.base, issuer.ca)
+        assert parser_errors() == before
+    finally:
+        gc.enable()
+
+
 async def test_an_untrusted_certificate_is_named(issuer):
     other = CertificateAuthority.create().certificate_pem.decode()
     assert "its certificate is not trusted" in await cause_of(issuer.base, other)
@@ -58,17 +75,32 @@ async def test_keys_are_fetched_only_over_https_and_without_credentials(issuer, 
     assert issuer.asked == [DISCOVERY]
 
 
-async def test_a_fetch_closes_its_connection_although_the_issuer_keeps_it_open(issuer, monkeypatch):
-    reader = asyncio.StreamReader()
-    reader.feed_data(b"HTTP/1.1 " + page(500))
-    transport = Transport()
+async def test_a_fetch_closes_its_connection_although_the_issuer_keeps_it_open(issuer):
+    closed = asyncio.Event()
 
-    async def connect(*address, **options):
-        return reader, SimpleNamespace(write=transport.write, transport=transport)
+    async def keep_open(reader, writer):
+        await issuer.serve(reader, writer)
+        with suppress(OSError):
+            await reader.read()
+        closed.set()
 
-    monkeypatch.setattr(asyncio, "open_connection", connect)
-    await cause_of(issuer.base, issuer.ca)
-    assert transport.is_closing()
+    issuer.pages = {DISCOVERY: page(500)}
+    async with listening(keep_open, issuer_context()) as port:
+        assert "status 500" in await cause_of(f"https://127.0.0.1:{port}", issuer.ca)
+        await asyncio.wait_for(closed.wait(), TIMEOUT_S)
+
+
+async def test_a_fetch_is_limited_in_size(issuer):
+    issuer.pages = {KEY_SET: page(200, b" " * (KEY_SET_BYTES_MAX + 1))}
+    assert f"exceeds {KEY_SET_BYTES_MAX} bytes" in await cause_of(issuer.base, issuer.ca)
+
+
+async def test_a_fetch_follows_no_redirect_and_uses_no_proxy(issuer, monkeypatch):
+    monkeypatch.setenv("https_proxy", issuer.base)
+    monkeypatch.setenv("no_proxy", "")
+    issuer.pages = {DISCOVERY: b"302 Found\r\nlocation: /moved\r\ncontent-length: 0\r\n\r\n"}
+    assert "status 302" in await cause_of(issuer.base, issuer.ca)
+    assert issuer.asked == [DISCOVERY]
 
 
 async def test_a_fetch_is_limited_in_time(issuer, monkeypatch):
@@ -76,9 +108,14 @@ async def test_a_fetch_is_limited_in_time(issuer, monkeypatch):
     assert "no complete response within 0 s" in await cause_of(issuer.base, issuer.ca)
 
 
-async def test_a_failed_connection_is_named(issuer, monkeypatch):
-    async def refuse(*address, **options):
-        raise ConnectionRefusedError
+async def test_a_failed_connection_is_named(issuer):
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        url = f"https://127.0.0.1:{deaf.getsockname()[1]}"
+        assert f"cannot fetch keys from {url}: Connection refused;" in await cause_of(url, issuer.ca)
 
-    monkeypatch.setattr("asyncio.open_connection", refuse)
-    assert f"cannot fetch keys from {issuer.base}: ConnectionRefusedError;" in await cause_of(issuer.base, issuer.ca)
+
+@pytest.mark.parametrize("ending", [":99999/keys", ":1/\x00"])
+async def test_a_malformed_url_of_the_keys_is_an_invalid_request(issuer, ending):
+    issuer.pages[DISCOVERY] = {"issuer": issuer.base, "jwks_uri": f"https://127.0.0.1{ending}"}
+    assert "cannot fetch keys" in await cause_of(issuer.base, issuer.ca)

@@ -21,6 +21,7 @@ from collections.abc import Collection, Sequence
 from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
+import tomli_w
 from msgspec import Meta
 
 LEADER: Final = "leader"
@@ -146,13 +147,18 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def to_toml(self) -> str:
         """Serialize the schedule in the format of a schedule file."""
-        lines = [f"seconds = {self.seconds:g}", f"nodes = {self.nodes}", "faults = ["]
+        faults = []
         for fault in self.faults:
-            values = {"at": f"{fault.at_s:g}", "for": f"{fault.for_s:g}", fault.kind: f'"{fault.target}"'}
+            values = {"at": _shortest(fault.at_s), "for": _shortest(fault.for_s), fault.kind: fault.target}
             if unit := KINDS[fault.kind].unit:
-                values[unit] = f"{fault.amount:g}"
-            lines.append(f"  {{ {', '.join(f'{name} = {value}' for name, value in values.items())} }},")
-        return "\n".join([*lines, "]"]) + "\n"
+                values[unit] = _shortest(fault.amount)
+            faults.append(values)
+        return tomli_w.dumps({"seconds": _shortest(self.seconds), "nodes": self.nodes, "faults": faults}, indent=2)
+
+
+def _shortest(number: float) -> float:
+    """Return a whole number as an integer, which is written without a fraction."""
+    return int(number) if number % 1 == 0 else number
 
 
 def draw(

@@ -51,6 +51,11 @@ def saying(text: bytes) -> Serve:
     return serve
 
 
+def loopback(port: int) -> Any:
+    """A result of `getaddrinfo`."""
+    return socket.AF_INET, socket.SOCK_STREAM, 0, "", (HOST, port)
+
+
 @asynccontextmanager
 async def server(serve: Serve) -> AsyncIterator[int]:
     async with await asyncio.start_server(serve, HOST, 0) as listening:
@@ -62,24 +67,26 @@ async def server(serve: Serve) -> AsyncIterator[int]:
 def test_the_next_address_of_a_name_is_tried_when_one_does_not_answer(
     monkeypatch: pytest.MonkeyPatch, first: str, run: Callable[[Any], Any]
 ) -> None:
-    connect = dialling._connect_socket
-
-    async def resolved(host: str, port: int) -> list[tuple[int, Any]]:
+    async def resolved(host: str, port: int) -> list[Any]:
         assert host == "db.example"
-        return [(socket.AF_INET, ("192.0.2.1", port)), (socket.AF_INET, (HOST, port)), (socket.AF_INET, ("192.0.2.2", port))]
-
-    async def connected(family: int, address: Any) -> socket.socket:
-        if address[0] == HOST:
-            return await connect(family, address)
-        if first == "refuses":
-            raise ConnectionRefusedError(111, "")
-        return await asyncio.get_running_loop().create_future()  # type: ignore[no-any-return]
+        return [loopback(1), loopback(port), loopback(2)]
 
     monkeypatch.setattr(dialling, "_resolve", resolved)
-    monkeypatch.setattr(dialling, "_connect_socket", connected)
     monkeypatch.setattr(dialling, "NEXT_ADDRESS_S", 0.01)
 
     async def dial() -> bytes:
+        loop = asyncio.get_running_loop()
+        connect = loop.sock_connect
+
+        async def connected(opened: socket.socket, address: Any) -> None:
+            if address[1] == port:
+                await connect(opened, address)
+            elif first == "refuses":
+                raise ConnectionRefusedError(111, "")
+            else:
+                await loop.create_future()
+
+        monkeypatch.setattr(loop, "sock_connect", connected)
         async with server(saying(b"here")) as port:
             return await heard(Dialer(f"db.example:{port}"))
 
@@ -87,14 +94,14 @@ def test_the_next_address_of_a_name_is_tried_when_one_does_not_answer(
 
 
 async def test_when_all_addresses_fail_the_first_error_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def resolved(host: str, port: int) -> list[tuple[int, Any]]:
-        return [(socket.AF_INET, (HOST, number)) for number in (1, 2)]
+    async def resolved(host: str, port: int) -> list[Any]:
+        return [loopback(1), loopback(2)]
 
-    async def connected(family: int, address: Any) -> socket.socket:
+    async def connected(opened: socket.socket, address: Any) -> None:
         raise OSError(110 + address[1], "")
 
     monkeypatch.setattr(dialling, "_resolve", resolved)
-    monkeypatch.setattr(dialling, "_connect_socket", connected)
+    monkeypatch.setattr(asyncio.get_running_loop(), "sock_connect", connected)
     with pytest.raises(OSError) as raised:  # noqa: PT011
         await Dialer("db.example:7400")(Heard)
     assert reason_of(raised.value) == "Connection refused"
@@ -177,14 +184,14 @@ async def test_only_a_lookup_that_has_not_returned_is_blamed_for_a_timeout(monke
         blamed.append(dial.progress.slow_lookup)
         if host == "unknown.example":
             raise socket.gaierror("no such name")
-        return [(socket.AF_INET, (HOST, port))]
+        return [loopback(port)]
 
-    async def connect(*address: Any) -> socket.socket:
+    async def connect(*arguments: Any) -> None:
         blamed.append(dial.progress.slow_lookup)
         raise ConnectionRefusedError("refused")
 
     monkeypatch.setattr(dialling, "_resolve", resolve)
-    monkeypatch.setattr(dialling, "_connect_socket", connect)
+    monkeypatch.setattr(asyncio.get_running_loop(), "sock_connect", connect)
     for host in ("known.example", "unknown.example"):
         dial = Dialer(f"{host}:1")
         with pytest.raises(OSError, match=r"refused|no such name"):
