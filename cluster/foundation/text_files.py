@@ -42,17 +42,12 @@ class InvalidToml(ValueError):
 
 
 def encoding_of(data: bytes) -> str:
-    """Return the encoding that the first four bytes of a file show, or "" for plain UTF-8 and legacy encodings."""
-    for mark, encoding in _MARKS.items():
-        if data.startswith(mark):
-            return encoding
-    if data[:2].count(0) == 1:  # an ASCII character in UTF-16, as iconv writes it without a BOM
-        return "utf-16-le" if data[0] else "utf-16-be"
-    return ""
+    """Return the encoding that a file's BOM names, or "" if it has none."""
+    return next((encoding for mark, encoding in _MARKS.items() if data.startswith(mark)), "")
 
 
 def text_of(data: bytes, errors: str = "strict") -> str:
-    """Decode a text file, as UTF-8 unless it shows another encoding. Raises UnicodeDecodeError."""
+    """Decode a text file, as UTF-8 unless its BOM names another encoding. Raises UnicodeDecodeError."""
     return data.decode(encoding_of(data) or "utf-8", errors)
 
 

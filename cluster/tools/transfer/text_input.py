@@ -51,7 +51,7 @@ def rereadable(file: BinaryIO) -> Iterator[BinaryIO]:
 
 
 def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextIO:
-    """Wrap a seekable file for reading. An encoding that the file shows wins over the given one. Raises WrongUsage."""
+    """Wrap a seekable file for reading. A byte order mark wins over the given encoding. Raises WrongUsage."""
     head = file.read(4)
     if head.startswith(_BINARY):
         raise bad_input("the file is compressed or a spreadsheet workbook", "decompress it, or save it as CSV")
@@ -67,10 +67,15 @@ def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextI
 
 
 def _assumed_encoding(file: BinaryIO, note: Callable[[str], None]) -> str:
-    """Return UTF-8 if the file is valid in it, and otherwise what Excel writes in the West.
+    """Return the encoding of a file without a byte order mark: UTF-16, UTF-8, or else what Excel writes in the West.
 
     Raises WrongUsage if most of its non-ASCII text is UTF-8, which that would garble.
     """
+    file.seek(0)
+    start = file.read(2)
+    if start.count(0) == 1:  # an ASCII character, as iconv writes it
+        return "utf-16-le" if start[0] else "utf-16-be"
+
     file.seek(0)
     valid = 0
     invalid = 0

@@ -109,6 +109,13 @@ async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:
     assert (await imported(data, key="id", ignored=("note",), decimal=","))[0]["a"]["price"] == "1234"
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+@pytest.mark.parametrize("line", ["key\n", "一覧\n"])
+def test_the_given_encoding_applies_to_a_file_without_a_byte_order_mark(line: str, encoding: str) -> None:
+    with as_text(io.BytesIO(line.encode(encoding)), encoding, lambda note: None) as text:
+        assert list(lines_of(text)) == [line]
+
+
 def test_a_pipe_can_be_read_twice() -> None:
     reading, writing = os.pipe()
     os.write(writing, "key\né\n".encode("utf-16"))
