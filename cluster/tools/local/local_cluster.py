@@ -551,7 +551,13 @@ class LocalCluster:
         for node in nodes:
             if is_lost(node.client_port, node.pid):
                 self._check_port(node, node.client_port, socket.SOCK_STREAM)
-        self.check_ports(*nodes)
+        for node in nodes:
+            if self.process(node) is None:
+                # The relay holds these until it notices that the node has exited.
+                advertised = (node.peer_port, node.gossip_port) if node.node_id in self.network.relayed else ()
+                for port, kind in self._ports_of(node):
+                    if port not in advertised:
+                        self._check_port(node, port, kind)
 
     def check_address(self, address: str) -> None:
         """Raise AddressTaken if another program uses the address of a node's gateway."""

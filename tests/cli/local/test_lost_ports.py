@@ -2,12 +2,15 @@
 
 import os
 import shutil
+import socket
 
 import pytest
 
 from cluster.cli.local.commands import _ready
+from cluster.cli.local.relay import put_behind_relay
 from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.local_cluster import AddressTaken, LocalCluster, describe_exit
+from cluster.tools.local.ports import HOST
 from cluster.tools.status.readiness import wait_healthy
 
 
@@ -35,3 +38,13 @@ async def test_up_fails_if_its_node_has_lost_its_port(tmp_path):
     finally:
         loser.kill_all()
         winner.kill_all()
+
+
+def test_an_exited_node_has_not_lost_the_ports_that_the_relay_still_holds(tmp_path):
+    local = LocalCluster.create(tmp_path / "cluster", 1, shards=1)
+    put_behind_relay(local)
+    (node,) = local.nodes
+    with socket.create_server((HOST, node.peer_port)), socket.create_server((HOST, node.gossip_port)):
+        local.check_listeners(node)
+    with socket.create_server((HOST, local.network.relayed[node.node_id].peer_port)), pytest.raises(AddressTaken):
+        local.check_listeners(node)
