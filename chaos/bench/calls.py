@@ -17,8 +17,8 @@ import hpack
 
 from chaos.bench.measuring import RunFailed
 from cluster.client.credentials import Credentials, Metadata
-from cluster.foundation.addresses import split_address
 from cluster.foundation.http2 import frames
+from cluster.foundation.http2.addresses import split_address
 from cluster.foundation.http2.frames import ACK, DATA, END_HEADERS, END_STREAM, HEAD, HEAD_BYTES, HEADERS, frame
 
 STREAMS_PER_CONNECTION: Final = 64

@@ -26,8 +26,8 @@ from websockets.frames import Frame, Opcode
 
 from chaos.bench.measuring import ProgressCallback
 from chaos.live.processes import LiveCluster
-from cluster.foundation.addresses import split_address
 from cluster.foundation.http2 import frames
+from cluster.foundation.http2.addresses import split_address
 from cluster.foundation.http2.client.connection import ClientConnection
 from cluster.foundation.http2.endpoint import DataReceived, Event, Stream
 from cluster.foundation.http2.headers import ResponseHead, literal

@@ -25,8 +25,8 @@ from typing import Any, Final
 
 from cluster.client.trust import cluster_authorities
 from cluster.errors import ConfigurationInvalid, InvalidName
-from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.durable_files import replace_file
+from cluster.foundation.http2.addresses import split_or_empty
 from cluster.foundation.http2.client.dialling import split_target
 from cluster.foundation.text_files import InvalidToml, plain_pem, toml_of
 from cluster.ids import Principal

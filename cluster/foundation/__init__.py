@@ -6,7 +6,6 @@ session/                both sides of the client protocol: sequence numbers, ret
 http2/                  the HTTP/2 server and client, and the gRPC wire protocol
 security/               the secrets, certificates and tokens of a secure cluster
 config.py               node configuration
-addresses.py            parses and formats `host:port`
 environment.py          the environment variables of Kubernetes and OpenTelemetry
 access.py               the access control state of a secure cluster
 consent.py              the plans of operations that can lose data or widen access

@@ -25,8 +25,8 @@ import tomli_w
 
 from cluster import ids
 from cluster.errors import ConfigurationInvalid, InvalidName
-from cluster.foundation.addresses import PORT_MAX, address_text, split_or_empty
 from cluster.foundation.environment import collector, is_service_link, sampled_permille, selects_otlp_http, tracing_disabled_by
+from cluster.foundation.http2.addresses import PORT_MAX, address_text, split_or_empty
 from cluster.foundation.text_files import InvalidToml, toml_of
 from cluster.ids import NodeId
 

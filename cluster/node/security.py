@@ -17,8 +17,8 @@ from typing import Final
 
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.access import Access, ClaimSelection, CurrentSecrets
-from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.config import NodeConfig, is_wildcard
+from cluster.foundation.http2.addresses import split_or_empty
 from cluster.foundation.logs import log_event
 from cluster.foundation.security.certificates import (
     Certificate,

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import ClusterError, NodeRemoved
-from cluster.foundation.addresses import address_text
 from cluster.foundation.config import NodeConfig, is_wildcard
 from cluster.foundation.durable_files import replace_file, sync_directory
+from cluster.foundation.http2.addresses import address_text
 from cluster.foundation.logs import log_event
 from cluster.ids import NodeId
 from cluster.node.membership.data_directory import (

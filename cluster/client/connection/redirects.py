@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 
-from cluster.foundation.addresses import split_address
+from cluster.foundation.http2.addresses import split_address
 from cluster.foundation.session.client_gateways import Gateways
 from cluster.foundation.session.operations import Failure
 

@@ -13,6 +13,7 @@ client/            the client: channels, calls and connection setup
 messages.py        the gRPC wire protocol: length-prefixed messages, headers, timeouts, trailers
 status.py          gRPC status codes
 link.py            the adapter between a connection and an asyncio transport
+addresses.py       parsing and formatting `host:port`
 listening.py       disabling Nagle's algorithm, and closing a listener without leaking a connection
 pipelining.py      concurrent calls for the chunks of a file, for clients and the HTTP gateway
 dual_stack.py      listeners that accept both IPv6 and IPv4

@@ -16,8 +16,8 @@ from statistics import median
 
 import cluster
 from cluster.foundation.access import Role
-from cluster.foundation.addresses import address_text
 from cluster.foundation.empty import NO_ENTRIES
+from cluster.foundation.http2.addresses import address_text
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, Principal, ShardId, is_router, name_of
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row

@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from cluster.errors import ConfigurationInvalid, StorageDamaged
-from cluster.foundation.addresses import address_text
 from cluster.foundation.config import InitialNode
 from cluster.foundation.durable_files import replace_file
+from cluster.foundation.http2.addresses import address_text
 from cluster.node.transport.initial_settings import InitialSettings
 
 CLUSTER_FILE = "CLUSTER"

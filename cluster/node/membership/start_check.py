@@ -24,8 +24,8 @@ from cluster.errors import (
     Unavailable,
     WrongCluster,
 )
-from cluster.foundation.addresses import address_text
 from cluster.foundation.config import NodeConfig, join_address
+from cluster.foundation.http2.addresses import address_text
 from cluster.foundation.logs import log_event
 from cluster.node.core import node_metadata
 from cluster.node.membership.cluster_file import ClusterFile

@@ -18,8 +18,8 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from cluster.errors import InvalidName, PermissionDenied, Unauthenticated
-from cluster.foundation.addresses import split_or_empty
 from cluster.foundation.guests import GUEST_TOKEN, guest_of, is_guest
+from cluster.foundation.http2.addresses import split_or_empty
 from cluster.foundation.logs import log_event
 from cluster.foundation.session.identity import IDENTITY_BYTES, TIME_BYTES
 from cluster.ids import Principal

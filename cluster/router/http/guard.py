@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from cluster.documents.http.response_headers import PUBLIC_FOREVER
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, TooLarge, Unavailable
-from cluster.foundation.addresses import split_or_empty
+from cluster.foundation.http2.addresses import split_or_empty
 from cluster.foundation.http2.server.asgi import send_whole
 from cluster.foundation.http2.server.request_budget import NO_ADDRESS, Client, RequestBudget
 from cluster.foundation.session.failures import failure_of

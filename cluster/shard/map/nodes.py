@@ -17,8 +17,8 @@ import msgspec
 from msgspec import Struct
 
 from cluster.errors import IdentityFenced, InvalidRequest, NodeRemoved, UnderMaintenance, UnknownNode
-from cluster.foundation.addresses import address_text
 from cluster.foundation.config import REPLICATION_FACTOR_DEFAULT
+from cluster.foundation.http2.addresses import address_text
 from cluster.ids import NodeId, ShardId
 
 NODES_MAX = 1_024

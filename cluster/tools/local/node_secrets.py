@@ -13,9 +13,9 @@ from typing import Final
 
 from cluster.errors import ConfigurationInvalid
 from cluster.foundation.access import NODE_AUTHORITY
-from cluster.foundation.addresses import address_text
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.config import InitialNode
+from cluster.foundation.http2.addresses import address_text
 from cluster.foundation.security.secrets import SecretsDirectory
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity, process_directories

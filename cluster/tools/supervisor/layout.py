@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.addresses import address_text, split_or_empty
 from cluster.foundation.config import PROCESSES_MAX, NodeConfig, is_wildcard
+from cluster.foundation.http2.addresses import address_text, split_or_empty
 from cluster.foundation.suggestions import moot
 from cluster.node.membership.data_directory import PROCESS_PREFIX
 

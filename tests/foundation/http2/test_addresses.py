@@ -4,8 +4,8 @@ import pytest
 
 from cluster.client.context_file import check_address
 from cluster.errors import ConfigurationInvalid
-from cluster.foundation.addresses import address_text, split_address, split_or_empty
 from cluster.foundation.config import InitialNode, join_address, load
+from cluster.foundation.http2.addresses import address_text, split_address, split_or_empty
 from cluster.foundation.http2.client.dialling import split_target
 
 NODE = {"node_id": "n1", "data_dir": "/data"}
