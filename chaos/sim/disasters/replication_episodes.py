@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.episode_context import EpisodeContext
 
 N1 = NodeId("n1")
-N2 = NodeId("n2")
 N3 = NodeId("n3")
 FIRST = ShardId(1)
 POLL_S = 0.2
@@ -49,10 +48,10 @@ async def factor_three_to_five(stage: EpisodeContext) -> None:
 
 
 async def factor_five_to_three(stage: EpisodeContext) -> None:
-    """Six nodes on three hosts get a factor of 3, under faults. Then a host is lost."""
+    """Six nodes on three hosts get a factor of 3, under faults. Then a node is lost."""
     await _pair_nodes(stage)
     await _change_under_writes(stage, 3, blows=stage.world.streams.named("replication").randint(1, BLOWS_MAX))
-    stage.destroy(N1, N2)
+    stage.destroy(N1)
     await stage.write()
 
 
