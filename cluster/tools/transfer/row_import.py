@@ -212,7 +212,7 @@ class _Source:
                         self._values.convert(row.line, target.targets[name], value)
         if self._table is not None:
             self._table.settle(self._note)
-        self._values.note_currencies(self._note)
+        self._values.note_losses(self._note)
         self._conventions.settle(self._note, is_header_quoted=self.header is not None and self.header.is_quoted)
         return count
 

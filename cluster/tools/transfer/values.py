@@ -64,17 +64,23 @@ class ValueConverter:
     def __init__(self, conventions: Conventions) -> None:
         self._conventions = conventions
         self._currencies: dict[str, str] = {}
+        self._truncated: dict[str, str] = {}
+        """The first time in each column that is more precise than a document can store."""
+        self._column = ""
         self._location = ""
 
     def convert(self, line: int, target: Parameter, value: Any) -> Any:
         """Convert a `Cell` or decoded JSON. Returns `Omitted.DEFAULT` for a cell without a value. Raises INVALID."""
+        self._column = target.name
         self._location = f"line {line}: {target.name}"
         return self._cell(target, value) if isinstance(value, Cell) else self._json(target.type, value)
 
-    def note_currencies(self, note: Callable[[str], None]) -> None:
-        """Name the currencies that the first pass has found."""
+    def note_losses(self, note: Callable[[str], None]) -> None:
+        """Name the parts of values that the first pass has found and that are not stored."""
         for column, currency in self._currencies.items():
             note(f"{column}: the amounts are stored without their currency, {currency}")
+        for sample in self._truncated.values():
+            note(f"{sample}: the times of this column are truncated to milliseconds")
 
     def _sample(self, value: object) -> str:
         return f"{self._location}: {str(value)[:40]!r}"
@@ -158,6 +164,8 @@ class ValueConverter:
                 return [self._inside(f"[{index}]", item_type(kind, index), each) for index, each in enumerate(value)]
             case DatetimeType(), str() | int() | Decimal() | datetime():
                 moment = instant(value, self._conventions, self._sample(value))
+                if moment.microsecond % 1_000 and self._column not in self._truncated:
+                    self._truncated[self._column] = self._sample(value)
                 return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
             case DateType(), str() | int() | Decimal() | datetime():
                 return day(value, self._conventions, self._sample(value)).isoformat()

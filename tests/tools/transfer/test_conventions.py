@@ -194,6 +194,7 @@ async def test_an_ambiguous_value_refuses_only_its_row(column, doubtful, clear, 
     [
         (table("day", "1.2.2030"), "line 2: day: '1.2.2030' is read as if the date order is 'dmy'"),
         (table("price", "$1", "$2"), "price: the amounts are stored without their currency, $"),
+        (table("seen", "2030-01-31 12:00:00.001Z", "2030-01-31 12:00:00.0011Z", "2030-01-31 12:00:00.0012Z"), "line 3: seen"),
         ("key,note,count\na,NA,NULL\nb,NA,1\n", "line 2: note: 'NA' is read as text, because the file writes"),
     ],
 )
