@@ -15,7 +15,7 @@ from cluster.cli.local.background import log_of, start_in_background, stop_in_ba
 from cluster.cli.local.regions import region_of, topology_of
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.tools.local.local_cluster import POLL_INTERVAL_S, PORTS_PER_NODE, RELAY_FILE, LocalCluster, last_words
-from cluster.tools.local.network import Relayed
+from cluster.tools.local.network import RelayedServer
 from cluster.tools.local.ports import choose_ports
 
 UPDATE_TIMEOUT_S: Final = 30.0
@@ -31,7 +31,7 @@ def put_behind_relay(local: LocalCluster) -> None:
             if server.node_id not in network.relayed:
                 near = local.first_port and server.client_port + PORTS_PER_NODE + 1
                 peer, gossip = choose_ports(1, 2, near, kept=local.ports)[0]
-                network.relayed[server.node_id] = Relayed(peer, gossip, region_of(topology, server.node_id))
+                network.relayed[server.node_id] = RelayedServer(peer, gossip, region_of(topology, server.node_id))
 
 
 def prepare_relay(local: LocalCluster) -> None:

@@ -160,9 +160,9 @@ class LocalCluster:
     Obtain one with `create` or `open`. Neither starts a process.
     """
 
-    def __init__(self, folder: Path, registry: _Registry, network: LocalNetwork, *, tied: bool = False) -> None:
+    def __init__(self, folder: Path, registry: _Registry, network: LocalNetwork | None = None, *, tied: bool = False) -> None:
         self.folder = folder
-        self.network = network
+        self.network = network or LocalNetwork.load(folder)
         self.launcher = LAUNCHER
         self._tied = tied
         self._registry = registry
@@ -246,7 +246,7 @@ class LocalCluster:
         if registry.format != REGISTRY_FORMAT:
             raise NoCluster(f"{folder / 'cluster.json'} has format {registry.format}, this release reads {REGISTRY_FORMAT}")
         try:
-            return cls(folder, registry, LocalNetwork.load(folder))
+            return cls(folder, registry)
         except msgspec.DecodeError as error:
             raise NoCluster(f"{folder / NETWORK_FILE} cannot be read: {error}") from None
 

@@ -20,7 +20,7 @@ NETWORK_FILE: Final = "network.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Relayed:
+class RelayedServer:
     """The ports on which a server behind the relay listens, and its region, which is empty in a cluster without regions."""
 
     peer_port: int
@@ -48,7 +48,7 @@ class LocalNetwork:
     """
 
     regions: str = ""
-    relayed: dict[str, Relayed] = field(default_factory=dict)
+    relayed: dict[str, RelayedServer] = field(default_factory=dict)
     cuts: dict[str, list[str]] = field(default_factory=dict)
 
     @classmethod

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.cli.local.regions import number_to_add, numbers_to_remove, region_of, settings_for, topology_of
 from cluster.cli.local.relay_process import cut_links
-from cluster.tools.local.network import LocalNetwork, Relayed
+from cluster.tools.local.network import LocalNetwork, RelayedServer
 
 THREE = topology_of("30,70,140")
 
@@ -53,6 +53,6 @@ def test_only_distant_regions_raise_the_election_timeout():
 
 @pytest.mark.parametrize("cuts", [{"a": ["n1", "n4"]}, {"n2": ["n2"]}, {"a": ["n1", "n4"], "n4": ["n4"], "n3": ["n3"]}])
 def test_the_relay_cuts_exactly_the_links_that_commands_consider_cut(cuts):
-    network = LocalNetwork(relayed=dict.fromkeys(("n1", "n2", "n3", "n4"), Relayed(0, 0)), cuts=cuts)
+    network = LocalNetwork(relayed=dict.fromkeys(("n1", "n2", "n3", "n4"), RelayedServer(0, 0)), cuts=cuts)
     expected = {way for way in permutations(network.relayed, 2) if network.cuts_of(way[0]) != network.cuts_of(way[1])}
     assert {way for way, link in cut_links(network).items() if link.cut} == expected
