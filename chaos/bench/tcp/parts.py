@@ -153,7 +153,7 @@ async def _write_beside_burst(system: System, plan: Plan) -> Figures:
     ends_s = time.monotonic() + BURST_TIMED_S
     await asyncio.gather(*(system.near(str(key), BURST_WRITE_BYTES) for key in range(BURST_WRITES)))
 
-    busy_ms = []
+    busy_ms: list[float] = []
     failed = 0
     while not busy_ms or time.monotonic() < ends_s:
         began_s = time.monotonic()

@@ -22,7 +22,7 @@ BYTES_MAX: Final = 16 * 1024 * 1024
 QUEUE_MS_MIN: Final = 50.0
 """The tolerated queueing delay is half a round trip, but at least this, because an acknowledgement also waits for two turns."""
 PERIOD_MS: Final = 500.0
-"""The measurements of the current and the previous period count."""
+"""The measurements of the current and the previous period count. A period also lasts for at least MARKS of them."""
 TOGETHER_MS: Final = 1.0
 """Acknowledgements that are no further apart have arrived together."""
 BUSY_SHARE: Final = 0.4
@@ -75,6 +75,7 @@ class SendWindow:
         self._best_bytes = 0.0
         self._previous_bytes = 0.0
         self._period_ends_ms = -math.inf
+        self._period_marks = MARKS
 
     @property
     def room(self) -> int:
@@ -127,14 +128,16 @@ class SendWindow:
         justified = bytes_per_ms * target_ms
         if self._batched_share > BUSY_SHARE:
             justified = max(justified, 2 * self._batch_bytes)
-        if took_ms <= target_ms:
+        if took_ms <= target_ms or mark.flying < BYTES_MIN // 2:  # so little data cannot have caused the delay
             return max(justified, self.size)
         return justified
 
     def _resize(self, justified: float, now_ms: float) -> None:
-        if now_ms >= self._period_ends_ms:
+        if now_ms >= self._period_ends_ms and self._period_marks >= MARKS:
+            self._period_marks = 0
             self._previous_bytes = self._best_bytes or self.size
             self._best_bytes = 0.0
             self._period_ends_ms = now_ms + PERIOD_MS
+        self._period_marks += 1
         self._best_bytes = max(self._best_bytes, justified)
         self.size = int(min(max(self._best_bytes, self._previous_bytes, BYTES_MIN), BYTES_MAX))

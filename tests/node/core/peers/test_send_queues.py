@@ -155,6 +155,16 @@ def test_occasional_stalls_do_not_open_the_window_of_a_thin_link():
         assert wire.queues._links[PEER].window.size < 2 * 500 * 120
 
 
+@pytest.mark.parametrize(("size", "count"), [(200, 2_000), (50_000, 4)])
+def test_late_acknowledgements_of_a_light_load_do_not_close_the_window(size, count):
+    wire = Wire(50_000, 70)
+    for _ in range(count):
+        wire.send(append(1, NOISE[:size]))
+        wire.stall(1_000)
+        wire.run(100)
+    assert wire.queues._links[PEER].window.size >= BYTES_FIRST
+
+
 def test_the_window_follows_a_link_that_changes():
     wire = Wire(5_000, 20)
     wire.send(*[append(1, NOISE * 2) for _ in range(15)])
