@@ -11,6 +11,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.ids import SYSTEM_SHARD
 from cluster.raft.config import RaftConfig
 from cluster.shard.compaction import CompactionConfig
+from cluster.shard.messages.pieces import PIECES_PROTOCOL_VERSION
 from tests.client.secure_gateway import secure_gateway
 from tests.costs.admin import Admin
 from tests.node.core.world import STEP_MS, SimulatedNode, World
@@ -116,7 +117,9 @@ class Stack(World):
                 await asyncio.sleep(STEP_MS / 1000)
 
     async def spread(self, topology):
-        """Give the links between the nodes their delays."""
+        """Give the links between the nodes their delays, and the flow control of real connections."""
+        for node in self.nodes.values():
+            node.core.network.queues.on_round(PIECES_PROTOCOL_VERSION)
         delays_ms = {(one, other): topology.round_trip_ms(one, other) / 2 for one in self.names for other in self.names}
         self.delay_ms = lambda sender, receiver, lane: delays_ms[sender, receiver]
         await asyncio.sleep(LEARN_S)
