@@ -111,6 +111,10 @@ class CoreContext:
         ends_ms = self.clock() + (self.apply_slice_ms if slice_ms is None else slice_ms)
         return lambda: self.clock() >= ends_ms
 
+    def is_connected(self, node: NodeId) -> bool:
+        """Return whether frames can be sent to a peer or a router."""
+        return (node in self.connected or node in self.routers) and node not in self.barred
+
     def heartbeat_peers(self) -> list[NodeId]:
         """Return the peers that are connected and not fenced."""
         return [peer for peer in self.peers if peer in self.connected and peer not in self.barred]

@@ -76,7 +76,7 @@ class Outbox:
         self.liveness: dict[NodeId, list[LivenessMessage]] = {}
         self._acknowledgements: dict[NodeId, tuple[HeartbeatReply, float]] = {}
         """Replies that wait for the next heartbeat round, and since when. Idle nodes then wake each other half as often."""
-        self.queues = SendQueues(context.turn, context.liveness, context.schedule)
+        self.queues = SendQueues(context.turn, context.liveness, context.schedule, context.is_connected)
         self.resets: set[NodeId] = set()
         self.written = 0
         self.unsynced: deque[_Unsynced] = deque()

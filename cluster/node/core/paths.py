@@ -62,7 +62,6 @@ class _Trouble:
 class Paths:
     """The monitor of this node's links. It runs with the heartbeat rounds, and has no timer.
 
-    is_connected: returns whether frames can be sent to a peer or a router.
     queues: the flow control, which only real connections need.
     on_blocked: called when a link becomes blocked, to abandon what is in flight on it.
     connections: the transport. The driver sets it, unless its network cannot fail in this way.
@@ -72,14 +71,12 @@ class Paths:
         self,
         context: CoreContext,
         config: CoreConfig,
-        is_connected: Callable[[NodeId], bool],
         queues: SendQueues,
         on_blocked: Callable[[NodeId, float], None],
     ) -> None:
         self._context = context
         self._liveness = context.liveness
         self._config = config
-        self._is_connected = is_connected
         self._queues = queues
         self._on_blocked = on_blocked
         self.connections: Connections | None = None
@@ -96,7 +93,7 @@ class Paths:
 
         self._queues.on_round(self._context.metadata.current.protocol)
         for node in self._liveness.silent | self._liveness.deaf:
-            if self._is_connected(node):
+            if self._context.is_connected(node):
                 self._note_trouble(node, now_ms)
         for node in sorted(self._troubles):
             self._repair(connections, node, now_ms)
@@ -165,7 +162,7 @@ class Paths:
         trouble = self._troubles[node]
         if now_ms - trouble.seen_ms > REMEMBERED_TIMEOUTS * self._config.election_timeout_ms:
             del self._troubles[node]
-            if not self._is_connected(node):
+            if not self._context.is_connected(node):
                 self._links.pop(node, None)
                 self._liveness.set_blocked(node, False)
             return
@@ -174,7 +171,7 @@ class Paths:
         stalled = link is not None and link.outward.stalled
         unheard = node in self._liveness.silent or node in self._liveness.deaf
         remedy = trouble.redials.step(
-            failing=(stalled or unheard) and self._is_connected(node),
+            failing=(stalled or unheard) and self._context.is_connected(node),
             answered=connections.has_answered(node),
             round_trip_ms=self._liveness.round_trip_ms(node),
             now_ms=now_ms,

@@ -52,12 +52,18 @@ class _Link:
 
 
 class SendQueues:
-    """The windows and backlogs of all peers and routers. Until `on_round` enables them, frames leave at once."""
+    """The windows and backlogs of all peers and routers. Until `on_round` enables them, frames leave at once.
 
-    def __init__(self, turn: ReadyBuilder, liveness: NodeLiveness, watchers: Watchers) -> None:
+    is_connected: only a connected peer gets a window. No other would acknowledge anything, and a router may never return.
+    """
+
+    def __init__(
+        self, turn: ReadyBuilder, liveness: NodeLiveness, watchers: Watchers, is_connected: Callable[[NodeId], bool]
+    ) -> None:
         self._turn = turn
         self._liveness = liveness
         self._watchers = watchers
+        self._is_connected = is_connected
         self._links: dict[NodeId, _Link] = {}
         self._numbers: Iterator[int] | None = None
 
@@ -73,7 +79,7 @@ class SendQueues:
         """Accept a turn's items for a peer, and return the frames that may leave now."""
         link = self._links.get(node)
         if link is None:
-            if self._numbers is None:
+            if self._numbers is None or not self._is_connected(node):
                 return pack_raft(items)
             link = self._links[node] = _Link(self._numbers, partial(self._liveness.round_trip_ms, node))
 

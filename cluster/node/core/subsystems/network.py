@@ -56,7 +56,7 @@ class PeerNetwork:
         self._reassembly = Reassembly()
 
         self.queues = outbox.queues
-        self.paths = Paths(context, config, self._is_connected, self.queues, self._on_blocked)
+        self.paths = Paths(context, config, self.queues, self._on_blocked)
         self.heartbeats = Heartbeats(
             context, outbox, self.paths, replica_set.peer_failures, metadata_sync, stores, config, context.now_ms
         )
@@ -164,9 +164,6 @@ class PeerNetwork:
         else:
             self._outbox.note_loss(node)
             self._replica_set.peer_failures.messages_lost(node, now_ms)
-
-    def _is_connected(self, node: NodeId) -> bool:
-        return (node in self._context.connected or node in self.routers.connected) and node not in self._context.barred
 
     def _on_blocked(self, node: NodeId, now_ms: float) -> None:
         """Abandon the operations and watches on a link that has become blocked, so that clients retry them elsewhere."""

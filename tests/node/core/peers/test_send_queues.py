@@ -32,7 +32,9 @@ class Wire:
         self.bytes_per_ms, self.round_trip_ms, self.turn_ms = bytes_per_ms, round_trip_ms, turn_ms
         self.turn, self.reassembly = ReadyBuilder(), Reassembly()
         watchers = Mock(has_watched=lambda key: key[1] >= VIEWER, has_subscribed=lambda key: key[1] == SUBSCRIBERS)
-        self.queues = SendQueues(self.turn, Mock(generation=1, round_trip_ms=lambda node: self.heartbeat_ms), watchers)
+        liveness = Mock(generation=1, round_trip_ms=lambda node: self.heartbeat_ms)
+        self.connected = {PEER}
+        self.queues = SendQueues(self.turn, liveness, watchers, self.connected.__contains__)
         self.queues.on_round(protocol)
         self.now_ms = self.free_ms = 0.0
         self.arrived = []
@@ -248,6 +250,17 @@ def test_nothing_of_an_abandoned_backlog_arrives():
     wire.send(ResetItem(), append(1, NOISE, 2))
     wire.run()
     assert [item for _, item in wire.arrived] == [ResetItem(), append(1, NOISE, 2)]
+
+
+def test_a_late_reply_to_a_peer_that_has_left_leaves_nothing_behind():
+    wire = Wire(500, 70)
+    wire.send(reply(UNARY, b"x"))
+    wire.connected.clear()
+    wire.queues.forget(PEER)
+    wire.send(reply(UNARY, NOISE))
+    wire.queues.on_round(PIECES_PROTOCOL_VERSION)
+    assert wire.turn.empty
+    assert not wire.queues._links
 
 
 def test_a_full_backlog_drops_only_entries_and_leaves_the_excess_to_the_transport(monkeypatch):
