@@ -12,6 +12,8 @@ from cluster.shard.messages.pieces import PieceItem
 
 HELD_BYTES_MAX: Final = 2 * FRAME_BYTES_MAX
 """The limit on one peer's incomplete frames. It exceeds a full backlog plus the largest frame."""
+PIECE_BYTES_MIN: Final = 1024
+"""Only the last piece may be smaller, which bounds the number of incomplete frames. The smallest window has larger pieces."""
 
 
 class Reassembly:
@@ -33,10 +35,12 @@ class Reassembly:
         if item.offset != len(data):
             return  # a broken connection has lost a piece, and the peer's reset follows
         data += item.data
-        if not item.data or not len(data) <= item.size <= FRAME_BYTES_MAX or held_bytes + len(data) > HELD_BYTES_MAX:
+        if not len(data) <= item.size <= FRAME_BYTES_MAX or held_bytes + len(data) > HELD_BYTES_MAX:
             raise InvalidRequest("a piece of a frame is out of bounds")
 
         if len(data) < item.size:
+            if len(item.data) < PIECE_BYTES_MIN:
+                raise InvalidRequest("a piece of a frame is too small")
             partial[item.frame] = data
             self._held_bytes[node] += len(data)
             return

@@ -11,9 +11,9 @@ from cluster.errors import InvalidRequest
 from cluster.foundation.session.operations import Delta, Kind, Operation, Reply
 from cluster.node.core.peers import reassembly, send_queues
 from cluster.node.core.peers.frames import pack_raft, unpack_raft
-from cluster.node.core.peers.reassembly import Reassembly
+from cluster.node.core.peers.reassembly import PIECE_BYTES_MIN, Reassembly
 from cluster.node.core.peers.send_queues import SendQueues
-from cluster.node.core.peers.send_window import BYTES_FIRST
+from cluster.node.core.peers.send_window import BYTES_FIRST, BYTES_MIN
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.messages.leases import LeaseReply
 from cluster.shard.messages.pieces import PIECES_PROTOCOL_VERSION, MarkItem, MarkReply, PieceItem
@@ -280,14 +280,20 @@ def test_an_older_peer_gets_whole_frames():
 
 def test_a_frame_that_has_lost_a_piece_is_dropped():
     pieces = Reassembly()
-    for offset in (0, 2, 1, 2):
-        pieces.on_piece(PEER, PieceItem(1, offset, 3, False, b"x"), 0)
+    size = BYTES_MIN // send_queues.PIECES
+    for place in (0, 2, 1, 2):
+        pieces.on_piece(PEER, PieceItem(1, place * size, 3 * size, False, bytes(size)), 0)
     assert not pieces.complete
+
+
+def test_tiny_pieces_cannot_begin_countless_frames():
+    with pytest.raises(InvalidRequest, match="too small"):
+        Reassembly().on_piece(PEER, PieceItem(1, 0, PIECE_BYTES_MIN, False, bytes(PIECE_BYTES_MIN - 1)), 0)
 
 
 @pytest.mark.parametrize(
     ("size", "is_compressed", "data"),
-    [(5, False, b""), (1, False, b"xx"), (1 << 40, False, b"x"), (20, False, bytes(11)), (2, True, b"xx")],
+    [(5, False, b""), (1, False, b"xx"), (1 << 40, False, b"x"), (11, False, bytes(11)), (2, True, b"xx")],
 )
 def test_an_invalid_piece_is_rejected(monkeypatch, size, is_compressed, data):
     monkeypatch.setattr(reassembly, "HELD_BYTES_MAX", 10)
