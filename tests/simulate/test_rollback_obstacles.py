@@ -120,6 +120,37 @@ def test_a_rollback_names_the_pending_calls_whose_arguments_have_changed(define:
     assert account.rollback().warnings == ("pending calls of pay_interest fail if the earlier code rejects their arguments",)
 
 
+KEEPS = """
+    @on.message
+    def begin(self, ctx: Command) -> None:
+        {}
+
+    @on.alarm
+    def note(self, ctx: Command, state: State) -> None:
+        self.orders.append(Order(state))
+
+    async def wait(self, ctx: Command, state: State) -> None:
+        await ctx.sleep(timedelta(hours=1), step="sleep")
+        self.orders.append(Order(state))
+"""
+
+
+@pytest.mark.parametrize(
+    ("start", "name"),
+    [
+        ("ctx.after(timedelta(hours=1), self.note, State.OPEN)", "calls of note"),
+        ("ctx.start(self.wait, State.OPEN)", "class State"),
+    ],
+)
+def test_a_rollback_names_the_pending_work_that_holds_an_added_member(define: Define, start, name):
+    account = define(GOOD + KEEPS.format(start)).Account.simulate()
+    wider = NEXT.replace('OPEN = "open"', 'OPEN = "open"\n    PAID = "paid"')
+    account.deploy(define(wider + KEEPS.format(start.replace("OPEN", "PAID"))).Account)
+    account.visitor("ann@acme").begin()
+    effects = account.rollback()
+    assert any(name in each for each in (*effects.work_cancelled, *effects.warnings))
+
+
 PLAIN = GOOD.partition("    @on.alarm")[0]
 BOOKS = """    @on.message
     def open(self, ctx: Command) -> None:

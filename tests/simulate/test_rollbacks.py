@@ -128,6 +128,34 @@ def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> Non
     assert ann.view() == {"a": None}
 
 
+FILL_IN = "    @on.upgrade(since=2)\n    def fill_in(self, ctx: Command) -> None:\n        self.a = 'none'\n"
+
+
+@pytest.mark.parametrize(
+    ("later", "view"),
+    [
+        (flat(3, "a", kind="str | None"), {"a": None}),
+        (flat(3, "b<a", kind="str | None"), {"b": None}),
+        (flat(3, "a") + FILL_IN, {"a": "none"}),
+    ],
+    ids=["type", "renamed", "hook"],
+)
+def test_code_after_a_partial_revert_must_take_over_the_values_that_did_not_fit(define: Define, later, view) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    board.deploy(define(flat(2, "a", kind="str | None").replace("= 'a'", "= None")).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    assert board.rollback().returns
+
+    with pytest.raises(InvalidBundle, match="write version=3"):
+        board.deploy(define(flat(2, "a")).Board)
+    for narrow in ("a", "b<a"):
+        with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
+            board.deploy(define(flat(3, narrow)).Board)
+    board.deploy(define(later).Board)
+    assert ann.view() == view
+
+
 def test_code_after_a_rollback_that_reverts_nothing_must_continue_from_the_withdrawn_code(define: Define) -> None:
     required = (
         "    r: int = field.public()\n    @on.construct\n    def begin(self, ctx: Command) -> None:\n        self.r = 1\n"

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 
-from cluster.documents.declaration.compatibility import Change
+from cluster.documents.declaration.compatibility import Change, hooks_needed
 from cluster.documents.declaration.renames import continued_fields
 from cluster.documents.deploy.checks.conversions import Conversion, find_conversions
 from cluster.documents.deploy.version_check import fields_dropped, handlers_lost, misfit_values, reject, undo_lost
@@ -31,17 +32,21 @@ def fields_converted(line: Sequence[bytes], program: ProgramOf) -> list[str]:
 
 
 def check_conversions(space: Space, after: Program, program: ProgramOf) -> None:
-    """Raise InvalidBundle if documents would reach new code without a conversion, or with one that it does not expect."""
+    """Raise InvalidBundle if documents could not reach new code, or would reach it with the wrong conversions."""
     if not isinstance(after, DocumentProgram):
         return
     codes = codes_of(space.all_deployments)
     end = after.code_hash if space.lists(after.code_hash) else space.code_hash
     changes = list(_restored_source(space, after, program))
-    for code in dict.fromkeys([*space.predecessors(after.code_hash), *may_be_stuck(space, program)]):
+    predecessors = space.predecessors(after.code_hash)
+    stuck = [code for code in may_be_stuck(space, program) if code not in predecessors]
+    for code in [*predecessors, *stuck]:
         changes += find_mismatches(route_between(codes, code, end).back[::-1], after, program)
     if not space.lists(after.code_hash):
-        for code in space.predecessors(after.code_hash):
+        for code in predecessors:
             changes += _confused_fields(route_between(codes, code, end).back[::-1], after, program)
+        for code in stuck:
+            changes += _still_stuck(space, code, after, program)
     reject(changes, after)
 
 
@@ -92,12 +97,35 @@ def _confused_fields(line: Sequence[bytes], after: DocumentProgram, program: Pro
 def may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
     """Yield the later versions from which some documents may have failed to revert. Those skip to the next deployment."""
     deployments = space.all_deployments
-    for code in [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]:
+    later = [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]
+    for code in dict.fromkeys(later):
         withdrawn = program(code)
         deployed = program(space.code_hash)
         blocking = undo_lost if space.cancels_work(code) else handlers_lost
         if misfit_values(withdrawn, deployed) or blocking(withdrawn, deployed):
             yield code
+
+
+def _still_stuck(space: Space, code: bytes, after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
+    """Yield the fields in which new code cannot store the values that have kept documents from reverting from `code`."""
+    withdrawn = program(code)
+    assert isinstance(withdrawn, DocumentProgram), "only user documents have versions"
+    own = _version(withdrawn)
+    if _version(after) < own:
+        return  # a node accepts a lower version only for the deployed code in a newer format
+
+    codes = [*codes_of(space.all_deployments), after.code_hash]
+    if not misfit_values(withdrawn, program(space.code_hash), route_between(codes, code, space.code_hash).renames(program)):
+        return
+
+    # The upgrade would drop a renamed field whose type does not fit, so those renames count too.
+    route = route_between(codes, code, after.code_hash)
+    renames = route.all_renames(lambda each: after if each == after.code_hash else program(each))
+    raise_version = f"write version={own + 1}, and " if _version(after) == own else ""
+    for change in hooks_needed(withdrawn.declaration, after.declaration, renames):
+        reason = f"documents may have kept version {own}: {change.reason}"
+        remedy = f"{raise_version}keep the type of version {own}, or {change.replacement}"
+        yield replace(change, reason=reason, replacement=remedy)
 
 
 def _restored_source(space: Space, after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
