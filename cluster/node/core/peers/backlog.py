@@ -73,7 +73,7 @@ class Backlog:
     def take(self, piece_bytes: int) -> list[bytes]:
         """Return the frames of the next flow's turn: about `piece_bytes` of small ones, or one piece of a large one."""
         assert self._ready, "the oldest frame waits for no other"
-        taken = []
+        taken: list[bytes] = []
         left_bytes = piece_bytes
         while True:
             frame = self._ready.popleft()
