@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+import tomli_w
 
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
@@ -159,7 +161,9 @@ async def test_a_node_restarts_with_a_new_address_and_without_join_addresses(liv
     before = node.address
     live.local.readdress(node)
     config = live.local.directory(node) / "moot.toml"
-    config.write_text("".join(line for line in config.read_text().splitlines(keepends=True) if not line.startswith("join")))
+    settings = tomllib.loads(config.read_text())
+    del settings["join"]
+    config.write_text(tomli_w.dumps(settings))
     live.local.start(node)
     await live.healthy()
     assert node.address != before

@@ -78,7 +78,7 @@ class Player(asyncio.Transport):
             "sec-websocket-protocol": SUBPROTOCOL,
         }
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
-        self.connection = sessions.accept(self, {"path": PATH, "client": ("127.0.0.1", number), "headers": encoded})
+        self.connection = sessions.accept(self, {"path": PATH, "client": ("127.0.0.1", 1 + number), "headers": encoded})
         session = {"session": f"{int(time.time() * 1000):012x}70008{number:015x}"}
         watch = {"id": 1, "watch": {}}
         self.connection.data_received(self._frame(watch, open=session, metadata={"moot-principal": f"p{number}@bench"}))

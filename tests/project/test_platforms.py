@@ -13,6 +13,7 @@ GUARDED = {
     ("chaos/live/authored/callers.py", "socket.AF_NETLINK"),
     ("cluster/foundation/durable_files.py", "os.fdatasync"),
     ("cluster/foundation/http2/link.py", "socket.TCP_INFO"),
+    ("cluster/node/transport/tcp_local.py", "socket.TCP_CONGESTION"),
     ("cluster/node/transport/tcp_local.py", "socket.TCP_USER_TIMEOUT"),
     ("cluster/node/transport/tcp_packets.py", "socket.TCP_INFO"),
     ("cluster/node/watchdogs/last_resort.py", "time.pthread_getcpuclockid"),

@@ -35,7 +35,7 @@ async def resize(local: LocalCluster, count: int, flags: Sequence[str], timeout_
     factor = (await ask_until_answered(routes, "GetStatus", looks=True)).copies_wanted
     if count < min(factor, len(local.nodes)):
         raise CommandFailed(
-            f"cannot shrink the cluster to {counted(count, 'node')}, because it keeps {factor} replicas of each shard",
+            f"cannot shrink the cluster to {counted(count, 'node')}, because each shard has {counted(factor, 'replica')}",
             state="no node was removed",
             next_step=f"lower the replication factor first: {moot('shards replicate', replication_factor_of(count))}",
             code=Exit.REFUSED,

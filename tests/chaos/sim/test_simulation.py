@@ -156,7 +156,7 @@ def test_a_failing_seed_shrinks_to_the_smallest_failing_scenario(monkeypatch: py
     scenario = next(matching(lambda each: len(each.faults) > 3 and len(each.work) > 200))
     fault, call = max(scenario.faults, key=lambda fault: fault.end_ms - fault.start_ms), scenario.work[len(scenario.work) // 3]
 
-    def judged(scenario: Scenario) -> Outcome:
+    def judged(scenario: Scenario, **_) -> Outcome:
         guilty = call in scenario.work and any(
             type(each) is type(fault) and each.start_ms == fault.start_ms for each in scenario.faults
         )
@@ -178,7 +178,7 @@ def test_shrinking_runs_no_scenario_twice(monkeypatch: pytest.MonkeyPatch) -> No
     calls = scenario.work[3], scenario.work[200]
     tried: list[Scenario] = []
 
-    def judged(scenario: Scenario) -> Outcome:
+    def judged(scenario: Scenario, **_) -> Outcome:
         assert scenario not in tried
         tried.append(scenario)
         return verdict(scenario, all(call in scenario.work for call in calls))
