@@ -80,7 +80,7 @@ class User:
     def watch(self):
         """Open the live query, which must then outlast every leader. A router rejects it while it compiles the class."""
         while True:
-            results = self.banks.WatchFleetStreets(pb.FindFleetStreetsRequest(where={"street": key}))
+            results = self.banks.WatchFleetStreets(pb.WatchFleetStreetsRequest(where={"street": key}))
             try:
                 next(results)
                 return results

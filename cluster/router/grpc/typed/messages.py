@@ -6,6 +6,7 @@ Invariant: a declaration never changes the name or number of an earlier one.
 
 from __future__ import annotations
 
+import copy
 import json
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
@@ -94,6 +95,16 @@ class Messages:
         """Declare the request and the response of a method."""
         request = self.declare(Members(f"{method}Request", *given))
         return request, self.declare(Members(f"{method}Response", *returned))
+
+    def alias(self, message: Members, name: str) -> Members:
+        """Declare a message that shares the fields of a finished one."""
+        alias = copy.copy(message)
+        alias.name = name
+        self.declare(alias)
+        for field in message.fields:
+            if (origin := self.origins.get((message.name, field.name))) is not None:
+                self.origins[alias.name, field.name] = origin
+        return alias
 
     def add_result(self, response: Members, handler: Schema) -> None:
         """Add a handler's result, if it has one."""

@@ -252,6 +252,10 @@ class SpaceApi:
             request.add("where", "where", self._messages.record(("where", name), f"{stem}Filter", members))
 
     def _add_with_watch(self, stem: str, query: Rpc) -> None:
-        live = query._replace(kind=MethodKind.WATCH_QUERY, comment="Sends the whole result, and again after it changes.")
+        """Add a query and its live form, which has its own messages because `buf lint` lets no two methods share one."""
+        method = MethodKind.WATCH_QUERY.verb + stem
+        request = self._messages.alias(query.request, f"{method}Request")
+        response = self._messages.alias(query.response, f"{method}Response")
+        comment = "Sends the whole result, and again after it changes."
         self.methods[query.kind.verb + stem] = query
-        self.methods[live.kind.verb + stem] = live
+        self.methods[method] = Rpc(MethodKind.WATCH_QUERY, query.channel, request, response, comment)

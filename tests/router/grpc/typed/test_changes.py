@@ -185,4 +185,4 @@ def test_a_live_query_whose_rows_would_always_be_empty_needs_consent():
     index = bank({"size = measure.count()": 'top = measure.index("used")'})
     measures = bank({"class Banks(": "class BanksTop("})
     effects = "\n".join(typed_changes(index, measures, "app").effects)
-    assert "Response.rows would read as zero" in effects
+    assert "WatchBanksTopResponse.rows would read as zero" in effects

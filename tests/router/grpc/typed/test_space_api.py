@@ -53,6 +53,19 @@ def test_a_path_tells_the_kind_of_every_method():
     assert set(MethodKind) - OPERATIONS.keys() == {MethodKind.ASKS, MethodKind.WORK, MethodKind.UPLOAD}
 
 
+@pytest.mark.parametrize(("query", "live"), [("AggregateNetwork", "WatchNetwork"), ("FindNetworkByUse", "WatchNetworkByUse")])
+def test_a_live_query_has_its_own_messages_with_the_fields_of_the_query(query, live):
+    api = Api(schema_of(LOCKERS), "lockers")
+    rpc = api.space_methods[live]
+    assert (rpc.request.name, rpc.response.name) == (f"{live}Request", f"{live}Response")
+
+    def described(message):
+        return [(field, api.origins.get((message, field.name))) for field in api.messages[message].fields]
+
+    for suffix in ("Request", "Response"):
+        assert described(live + suffix) == described(query + suffix)
+
+
 def test_later_parts_only_append_to_the_first_service(monkeypatch, tmp_path):
     api = Api(schema_of(RIVALS), "lockers")
     check_text(api, tmp_path)
