@@ -118,4 +118,5 @@ def test_the_cli_writes_the_file_from_python_and_webassembly(source, tmp_path):
     command = ("space", "schema", source, "--format", "proto")
     assert "service CounterService {" in called(*command, "--space", "counter", cwd=tmp_path).out
     assert "no typed gRPC service" in called(*command, "--space", "cluster", cwd=tmp_path).err
-    assert "package draft" not in called(*command, cwd=tmp_path).out.lower(), "the class determines the space"
+    space = "counter" if source == "Draft.py" else "tally"
+    assert f"package {space}.v1;" in called(*command, cwd=tmp_path).out, "the class determines the space"
