@@ -54,8 +54,7 @@ def replace_file(path: Path, data: bytes) -> None:
 @contextmanager
 def replacing(path: Path) -> Iterator[BinaryIO]:
     """Like `replace_file`, for content that is written in pieces. If the block fails, the old file is unchanged."""
-    draft = path.with_name(f"{path.name}.draft")
-    draft.unlink(missing_ok=True)
+    draft = path.with_name(f"{path.name}.{os.urandom(4).hex()}.draft")  # another process may be replacing the same file
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:
