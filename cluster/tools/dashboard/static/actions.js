@@ -13,7 +13,7 @@ export function form(action, does, fixed, inputs) {
     const input = make(code ? "textarea" : "input", { name, rows: code ? 2 : null, autocomplete: "off", spellcheck: false, required: true, ...attributes });
     return make("label", { className: `${code ? "wide" : ""} ${attributes.className ?? ""}` }, label, input);
   });
-  const element = make("form", { className: "action" }, controls, line, make("div", {}, button), told);
+  const element = make("form", { className: "action", "data-own": "", "data-key": JSON.stringify([action, fixed()]) }, controls, line, make("div", {}, button), told);
   const fields = () => ({ ...fixed(), ...Object.fromEntries([...element.querySelectorAll("[name]")].map((each) => [each.name, each.value])) });
 
   let wanted = 0;
@@ -56,8 +56,9 @@ export const sender = ["as", "as", { className: "named", placeholder: "you", siz
 export const reason = ["reason", "reason", { placeholder: "recorded in the history", size: 34 }];
 
 // Something that opens when it is needed, because each form asks for its command.
-export function opening(title, build) {
+// key: what its forms apply to. `put` keeps the panel and its input for as long as the key stays the same.
+export function opening(title, build, key = title) {
   const place = make("div", {});
   const show = ({ target }) => { if (target.open && !place.hasChildNodes()) place.append(...build()); };
-  return make("details", { className: "changes", ontoggle: show }, make("summary", {}, title), place);
+  return make("details", { className: "changes", "data-own": "", "data-key": key, ontoggle: show }, make("summary", {}, title), place);
 }

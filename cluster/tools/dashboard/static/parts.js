@@ -3,16 +3,120 @@
 
 export const byId = (id) => document.getElementById(id);
 
+/** @type {WeakMap<EventTarget, Record<string, (event: any) => void>>} The handlers from an element's latest rendering. */
+const handlers = new WeakMap();
+
+/** @param {Event} event */
+function dispatch(event) {
+  if (event.currentTarget) handlers.get(event.currentTarget)?.[event.type]?.(event);
+}
+
+/** @type {(element: Element, byType: Record<string, (event: any) => void>) => void} */
+function listen(element, byType) {
+  handlers.set(element, byType);
+  for (const type of Object.keys(byType)) element.addEventListener(type, dispatch);
+}
+
+/** @type {(tag: string, attributes?: Record<string, any>, ...children: any[]) => any} */
 export function make(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
+  /** @type {Record<string, (event: any) => void>} */
+  const byType = {};
   for (const [name, value] of Object.entries(attributes)) {
     if (value === null || value === undefined || value === false) continue;
-    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
-    else if (name in element && !name.startsWith("aria")) element[name] = value;
+    if (name.startsWith("on")) byType[name.slice(2)] = value;
+    else if (name in element && !name.startsWith("aria")) Object.assign(element, { [name]: value });
     else element.setAttribute(name, value);
   }
-  element.append(...children.flat().filter((child) => child !== null && child !== undefined));
+  listen(element, byType);
+  element.append(...present(children));
   return element;
+}
+
+/** @param {any[]} children */
+const present = (children) => children.flat().filter((child) => child !== null && child !== undefined);
+
+/** @type {Map<HTMLElement, () => void>} The updates that wait for the end of a click. */
+const postponed = new Map();
+let pressed = false;
+
+function release() {
+  pressed = false;
+  setTimeout(() => { // after the click event
+    for (const update of [...postponed.values()]) update();
+  });
+}
+
+addEventListener("pointerdown", ({ button, target }) => {
+  pressed = button === 0 && target instanceof Element && target.closest("a, button, summary") !== null;
+});
+for (const type of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(type, release);
+
+/**
+ * Shows what `build` returns in `place`, unless `shape` is the same as last time.
+ *
+ * The elements that are already there are updated in place, so focus, selection, scroll positions, typed text and open panels
+ * survive. While the user holds a click, nothing moves. What `build` returns is therefore only a description:
+ * - A handler is an `on...` attribute of `make`, and finds its element in `event.currentTarget`.
+ * - Siblings are matched by tag, class and `data-key`, in order. Give a key to whatever stands for a particular thing.
+ * - An element with `data-own` manages itself, like a form, and is left alone for as long as its key is rendered.
+ *
+ * @type {(place: HTMLElement, shape: unknown, build: () => any) => void}
+ */
+export function put(place, shape, build) {
+  postponed.delete(place);
+  const text = JSON.stringify(shape);
+  if (place.dataset.shape === text) return;
+  if (pressed) {
+    postponed.set(place, () => put(place, shape, build));
+    return;
+  }
+  const focused = document.activeElement;
+  place.dataset.shape = text;
+  updateChildren(place, present([build()]).map((each) => (each instanceof Node ? each : new Text(each))));
+  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true }); // it moved
+}
+
+/** @param {Node} node */
+const identity = (node) => (node instanceof Element ? `${node.nodeName} ${node.getAttribute("class")} ${node.getAttribute("data-key")}` : "text");
+
+/** @type {(parent: Node, wanted: Node[]) => void} */
+function updateChildren(parent, wanted) {
+  /** @type {Map<string, ChildNode[]>} */
+  const unused = new Map();
+  for (const child of [...parent.childNodes].reverse()) {
+    const alike = unused.get(identity(child)) ?? [];
+    alike.push(child);
+    unused.set(identity(child), alike);
+  }
+  const children = wanted.map((fresh) => {
+    const old = unused.get(identity(fresh))?.pop();
+    if (old && old !== fresh) updateNode(old, fresh);
+    return old ?? fresh;
+  });
+  for (const child of [...unused.values()].flat()) child.remove();
+  let next = parent.firstChild;
+  for (const child of children) {
+    if (child === next) next = next.nextSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+/** @type {(old: Node, fresh: Node) => void} */
+function updateNode(old, fresh) {
+  if (!(old instanceof Element && fresh instanceof Element)) {
+    if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  if (old.hasAttribute("data-own")) return;
+  for (const name of new Set([...old.getAttributeNames(), ...fresh.getAttributeNames()])) {
+    const value = fresh.getAttribute(name);
+    if (name === "open" || value === old.getAttribute(name)) continue; // the user decides what is open
+    if (value === null) old.removeAttribute(name);
+    else old.setAttribute(name, value);
+  }
+  listen(old, handlers.get(fresh) ?? {});
+  updateChildren(old, [...fresh.childNodes]);
 }
 
 // The address that the dashboard prints for a secure cluster ends with a key. It stays in this tab.
@@ -49,12 +153,13 @@ export async function open(name, parameters = {}, signal = undefined, sent = { h
 }
 
 export function copied(command) {
-  const button = make("button", { type: "button", className: "copy", "aria-label": `Copy ${command}` }, "copy");
-  button.addEventListener("click", async () => {
+  /** @param {{currentTarget: HTMLElement}} event */
+  async function copy({ currentTarget: pressedButton }) {
     await navigator.clipboard.writeText(command);
-    button.textContent = "copied";
-    setTimeout(() => { button.textContent = "copy"; }, 1500);
-  });
+    pressedButton.textContent = "copied";
+    setTimeout(() => { pressedButton.textContent = "copy"; }, 1500);
+  }
+  const button = make("button", { type: "button", className: "copy", "aria-label": `Copy ${command}`, onclick: copy }, "copy");
   return make("span", { className: "command" }, make("code", {}, command), button);
 }
 
@@ -67,24 +172,15 @@ export const complaint = (error) =>
 // columns: [title, cell, {number}]. On narrow screens each row becomes a small card, whose cells have their titles.
 export function table(label, columns, rows, attributes = () => ({})) {
   const head = columns.map(([title, , options]) => make("th", { scope: "col", className: options?.number ? "number" : "" }, title));
-  const body = rows.map((row) => make("tr", attributes(row), columns.map(([title, cell, options], place) => {
-    const content = cell(row);
-    return make(place ? "td" : "th", { scope: place ? null : "row", className: options?.number ? "number" : "", "data-title": title }, content ?? unknown());
-  })));
+  const body = rows.map((row) => {
+    const cells = columns.map(([title, cell, options], place) =>
+      make(place ? "td" : "th", { scope: place ? null : "row", className: options?.number ? "number" : "", "data-title": title }, cell(row) ?? unknown()));
+    return make("tr", { "data-key": cells[0].textContent, ...attributes(row) }, cells);
+  });
   return make("table", { "aria-label": label }, make("thead", {}, make("tr", {}, head)), make("tbody", {}, body));
 }
 
 export const unknown = () => make("span", { className: "quiet", title: "unknown" }, "?");
-
-// Keeps what has not changed, so that focus and selection survive.
-export function put(place, shape, build) {
-  const text = JSON.stringify(shape);
-  if (place.dataset.shape === text) return;
-  const focused = place.contains(document.activeElement) ? [...place.querySelectorAll("a, button, input, summary")].indexOf(document.activeElement) : -1;
-  place.dataset.shape = text;
-  place.replaceChildren(...[build()].flat());
-  if (focused >= 0) place.querySelectorAll("a, button, input, summary")[focused]?.focus();
-}
 
 const WORDS = {
   bad: ["dead", "stopped", "cut off", "no majority", "no leader", "halted", "lags", "error", "left", "unreachable", "refused"],
