@@ -66,7 +66,7 @@ export class MootProvider {
     this.#isDestroyed = true;
     this.#listeners.clear();
     if (this.#unsubscribe) this.#close();
-    this.doc.off("update", this.#hold);
+    this.#stopHolding();
     this.doc.off("destroy", this.destroy);
     if (this.#ownsAwareness) this.awareness.destroy();
   };
@@ -74,7 +74,7 @@ export class MootProvider {
   #open() {
     const remote = this.#remote, announce = () => this.#announce();
     this.#isPaused = this.#hasHeldEdits = false;
-    this.doc.off("update", this.#hold);
+    this.#stopHolding();
     this.#unsubscribe = remote.client.subscribe(announce);
     this.#synchronizer = new Synchronizer(remote, this.doc, this, announce, this.#synchronizer);
     this.#presence = new PresenceBridge(remote, this.awareness); // second, so that cursors follow the text to which they refer
@@ -89,8 +89,14 @@ export class MootProvider {
 
   #hold = () => {
     this.#hasHeldEdits = true;
+    this.#remote.client.markUnsaved(this, true);
     this.#announce();
   };
+
+  #stopHolding() {
+    this.doc.off("update", this.#hold);
+    this.#remote.client.markUnsaved(this, false);
+  }
 
   /** Updates the public members, and emits an event for each one that changed. */
   #announce() {

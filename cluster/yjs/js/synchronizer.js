@@ -77,8 +77,8 @@ export class Synchronizer {
 
   /** Lets go of the Y.Doc, and stops as soon as its edits are saved. */
   detach() {
-    if (this.#isStopped || this.#left) return;
-    if (!this.#hasEdits) return this.#stop();
+    if (this.#left) return;
+    if (this.#isStopped || !this.#hasEdits) return this.#stop();
     this.#left = Y.encodeStateAsUpdate(this.#doc);
     this.#release();
     // The program may be about to close the client, so the queue does not wait for the message in flight.
@@ -98,6 +98,7 @@ export class Synchronizer {
     this.#sending.stop();
     this.#siblings.delete(this);
     this.#unsubscribe();
+    this.#remote.client.markUnsaved(this, false);
   }
 
   /** The ID of the stored content that the Y.Doc has loaded, if any. */
@@ -131,6 +132,8 @@ export class Synchronizer {
       console.error(`moot: cannot save the last edits to ${space}/${key}: ${error.message}`);
     }
     if (this.#replaced || (this.#left && (!this.#hasEdits || client.isOver))) this.#stop();
+    const isUnsaved = (this.#hasEdits || this.#queue.length > 0) && !(this.#isStopped && this.#left);
+    client.markUnsaved(this, isUnsaved && (this.state.error ?? "saving"));
     for (const each of this.#left ? new Set([this, ...this.#siblings]) : [this]) each.#changed();
   }
 

@@ -10,6 +10,7 @@ import { LiveQuery } from "./query.js";
 import { Refused, warn } from "./refused.js";
 import { bytesOf, Session, SETTINGS } from "./session.js";
 import { Shared } from "./shared.js";
+import { statusText } from "./status.js";
 
 const PATH = "/-/session";
 const SUBPROTOCOL = "moot.v1";
@@ -65,6 +66,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * hostSpace: the space whose host name served this page, if any.
  * rung: the listeners to notify before the next animation frame.
  * reported: the reasons for not connecting that have been logged since the last connection.
+ * unsaved: the state of each editor or field with input that no pending message covers (see `markUnsaved`).
  * written: messages from before a login that are still in the tab's storage.
  * begun: whether a gateway may have accepted an operation.
  * isOver: whether the client has stopped permanently. `error` does not imply this, because it also reports failed logins.
@@ -92,6 +94,7 @@ export class Client {
     this.incarnations = new Shared(SETTINGS.documentsMax);
     this.watches = new Map();
     this.promises = new Map();
+    this.unsaved = new Map();
     this.intents = [];
     this.lastTicket = this.failures = 0;
     this.patience = 1;
@@ -109,7 +112,10 @@ export class Client {
       if (this.status !== "login") this.show("offline");
       if (this.link) this.ask(this.link, false); // a node on this machine still answers
     });
-    on("beforeunload", (event) => warnUnsent && this.unsent && !(this.written ?? this.kept)?.isComplete && event.preventDefault());
+    on("beforeunload", (event) => {
+      const isStored = !this.unsaved.size && (this.written ?? this.kept)?.isComplete;
+      if (warnUnsent && !this.saved && !isStored) event.preventDefault();
+    });
     // The browser keeps a page that somebody has left, and its sockets open, for the button that leads back.
     on("pagehide", () => this.hangUp());
     this.offlineSoon();
@@ -140,6 +146,23 @@ export class Client {
   get unsent() {
     return [...this.promises.values()].filter((promise) => promise.writes).length;
   }
+
+  /** Whether the cluster has acknowledged all of the user's changes. */
+  get saved() {
+    return !this.unsent && !this.unsaved.size;
+  }
+
+  get statusText() {
+    return statusText(this);
+  }
+
+  /** Records whether `source` holds unsaved input. state: false, true, "saving", or the error that keeps it from being saved. */
+  markUnsaved = (source, state) => {
+    if ((this.unsaved.get(source) ?? false) === (state || false)) return;
+    if (state) this.unsaved.set(source, state);
+    else this.unsaved.delete(source);
+    this.update();
+  };
 
   /** Calls the listener when a public member, such as `status`, changes. Returns a function that unsubscribes. */
   subscribe = (listener) => {

@@ -95,6 +95,7 @@ export class TextEditing {
   close() {
     const leave = () => {
       this.document.texts.delete(this);
+      this.mark();
       this.leave();
     };
     this.listeners.clear();
@@ -139,6 +140,7 @@ export class TextEditing {
     if (this.successor) this.enter(...this.successor);
     const { local } = this;
     const splices = this.held || this.error ? [] : local.take();
+    this.mark();
     if (!splices.length) return this.settle();
     const patches = splices.map(([at, remove, insert]) => ({ at, delete: remove, insert }));
     const write = { send: { channel: this.channel, payload: { ...this.parameters, patches, base: local.base }, exact_epoch: true } };
@@ -159,8 +161,16 @@ export class TextEditing {
 
   fail(error) {
     this.error ??= error;
+    this.mark();
     callAll(this.bound, []);
     this.settle();
+  }
+
+  /** Tells the client about input that it cannot see. It counts the edit in flight itself, as a message. */
+  mark() {
+    const { document, local, error } = this;
+    const isUnsaved = document.texts.has(this) && local && (error ? !local.settled : local.waiting.length);
+    document.client.markUnsaved(this, isUnsaved && (error ?? "saving"));
   }
 
   settle() {

@@ -5,7 +5,7 @@ import { warn } from "./refused.js";
 const SAVE_MS = 1000; // so long after a change views are saved, with all changes until then
 
 /** What a client follows: documents, and queries, which are followed like documents without a key. */
-export const followedBy = (client) => client.documents.values().map((each) => each.followed ?? each);
+const followedBy = (client) => client.documents.values().map((each) => each.followed ?? each);
 
 const nameOf = ({ space, key, query }) => (query ? `${space} ${query}` : `${space}/${key}`);
 const idOf = (owner, document, wanted) => [owner, nameOf(document), JSON.stringify(wanted) ?? ""];

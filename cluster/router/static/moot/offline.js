@@ -7,7 +7,7 @@
 // - One user's stored data is neither shown nor sent while another user is logged in.
 
 import { Disk, erase } from "./disk.js";
-import { followedBy, KeptViews } from "./kept_views.js";
+import { KeptViews } from "./kept_views.js";
 import { Outbox } from "./outbox.js";
 import { warn } from "./refused.js";
 
@@ -191,12 +191,10 @@ class Kept {
     return this.listed;
   }
 
-  /** Whether the next page will have everything that this one has not sent. */
+  /** Whether the next page will have every message that this one has not sent. */
   get isComplete() {
-    const texts = followedBy(this.client).flatMap((document) => [...document.texts]);
-    const isTyped = texts.some(({ local }) => local?.waiting.length); // the next edit, which is no message yet
     const isSaving = [...this.unsaved].some(({ put }) => put.size);
-    return this.who && !this.isFull && !isTyped && !isSaving && this.client.unsent === this.outbox.records.size;
+    return this.who && !this.isFull && !isSaving && this.client.unsent === this.outbox.records.size;
   }
 
   /** Takes a step of the session. `send` sends its frames, after those before. */
