@@ -18,6 +18,7 @@ from cluster.errors import AnsweredError, ClusterError, DocumentDeleted, Rejecte
 from cluster.foundation.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.foundation.humanize import counted, moment
 from cluster.foundation.suggestions import moot
+from cluster.tools.admin.failed_commands import failed_command_text
 from cluster.tools.rpc.rows import Row
 from cluster.tools.transfer.restoring import AT_ONCE
 
@@ -176,17 +177,6 @@ def _position_text(row: Row) -> str:
     return "{epoch}.{index}".format_map(row["position"])
 
 
-def _what(row: Row) -> str:
-    if row["dropped"]:
-        return f"{counted(row['dropped'], 'command')}, not kept"
-    words = ["unknown outcome of" if row["kind"] == UNKNOWN else row["kind"]]
-    if not row["channel"].startswith("-"):
-        words.append(row["channel"])
-    if row["peer"]:
-        words.append(f"({row['peer']})")
-    return " ".join(filter(None, words))
-
-
 def _show(target: str, space: str, rows: list[Row], causes: dict[str, str]) -> None:
     if not rows:
         say(f"{target} has no failed commands", "dim")
@@ -198,7 +188,7 @@ def _show(target: str, space: str, rows: list[Row], causes: dict[str, str]) -> N
         for row in remaining[:SHOWN_MAX]:
             error = row["error"] or causes.get(row["error_id"]) or row["error_id"] or ""
             position = "(new)" if row["result"] == "failed" else _position_text(row)
-            grid.add(f"{space}/{row['key']}", position, moment(row["time_ms"]), _what(row), error)
+            grid.add(f"{space}/{row['key']}", position, moment(row["time_ms"]), failed_command_text(row), error)
         out.print(grid)
     if len(remaining) > SHOWN_MAX:
         say(f"and {len(remaining) - SHOWN_MAX} more: --json has them all", "dim")

@@ -12,5 +12,6 @@ history.py            exports a document's history and code for replay
 versions.py           fetches the versions of a space's code, to follow renamed fields
 converted_state.py    carries an earlier state over to the current code, through the hooks that convert values
 links.py              diagnoses a document's links and explains missing values
+failed_commands.py    describes the failed commands that nobody retries
 support.py            collects the support bundle for a bug report
 """

@@ -3,6 +3,7 @@
 server.py         serves the UI, a JSON API and a stream of Server-Sent Events
 poller.py         polls the cluster every second and keeps five minutes of metrics
 shards.py         the shard list, with unhealthy shards first
+failures.py       the pending and the recent failures of a space
 history_cache.py  reconstructs earlier states of documents by replaying their histories
 search.py         searches the contents of documents
 actions.py        the changes that the UI can make, each mapped to a `moot` command

@@ -53,6 +53,7 @@ class MetricsPoller:
     changed: called when new data is available.
     looking: returns whether any browser has the dashboard open.
     status: the latest status, in the format of `moot status --json`.
+    is_current: whether `status` is still being refreshed. If not, it may be hours old.
     samples: the retained samples, oldest first.
     sampled: the total number of samples taken.
     """
@@ -69,6 +70,7 @@ class MetricsPoller:
         self._changed = changed
         self._looking = looking
         self.status: Row = {}
+        self.is_current = False
         self.samples: deque[Row] = deque(maxlen=SAMPLES_KEPT)
         self.sampled = 0
         self._routes_by_node: dict[str, NodeRoute] = {}
@@ -83,7 +85,10 @@ class MetricsPoller:
             began_s = time.monotonic()
             if self._looking() or not self.status:
                 self.status = await overview_data(self.routes(), self._local)
+                self.is_current = True
                 self._changed()
+            else:
+                self.is_current = False
             await self._rest(began_s)
 
     async def follow_counters(self) -> None:

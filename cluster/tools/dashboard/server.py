@@ -1,15 +1,16 @@
 """The HTTP server of `moot dashboard`, which serves the UI's files, a JSON API and a stream of Server-Sent Events.
 
     GET  /api/live                                    events: `status`, in the format of `moot status --json`, and `samples`
-    GET  /api/shards?find=n1                          shards filtered by ID, node or condition; all if `find` is empty
-    GET  /api/spaces?errors=1                         the spaces; with errors=1, also their recent errors from all nodes
+    GET  /api/shards?find=n1&limit=12                 shards filtered by ID, node or condition; all if `find` is empty
+    GET  /api/spaces                                  the spaces
+    GET  /api/failures?space=chat&limit=20            the failures of each given space; see failures.py
     GET  /api/documents?space=chat&prefix=lob         the first documents whose keys have the prefix
     GET  /api/search?space=chat&prefix=&text=tea      those of them that contain the text
     GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the given step
     GET  /api/past?name=chat/lobby&step=3&as=         a principal's view at a step; the full state if `as` is empty
     GET  /api/why?name=chat/lobby&path=/topic         the commands that changed a value
     POST /api/line {action, fields}                   the command line for an action; see actions.py
-    POST /api/do {action, fields}                     runs the action and returns the command's output
+    POST /api/do {action, fields}                     runs the action and returns the command's outcome and output
 
 Errors are JSON: {"error": {reason, message, next, details}}.
 
@@ -35,22 +36,23 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from cluster.errors import ClusterError, ConsentRequired, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
+from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, PermissionDenied, Unauthenticated
 from cluster.foundation.decoding import UNDECODABLE
-from cluster.foundation.suggestions import command_line, split_at_commands
+from cluster.foundation.suggestions import command_line, moot, split_at_commands
 from cluster.ids import DocumentId, Principal, check_space
 from cluster.router.http.guard import Guard, Site
 from cluster.router.http.responses.errors import STATUSES
 from cluster.router.http_server import HOST, settings_of
 from cluster.tools.dashboard.actions import Actions
+from cluster.tools.dashboard.failures import space_failures
 from cluster.tools.dashboard.history_cache import HistoryCache
 from cluster.tools.dashboard.poller import MetricsPoller
 from cluster.tools.dashboard.search import search
-from cluster.tools.dashboard.shards import SHOWN_MAX, shards_page
-from cluster.tools.rpc.calls import REFUSALS, NodeRoute, ask_all, ask_documents, ask_one
+from cluster.tools.dashboard.shards import shards_page
+from cluster.tools.rpc.calls import NodeRoute, ask_documents, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.next_steps import next_step
-from cluster.tools.rpc.rows import Row, row_of
+from cluster.tools.rpc.rows import Row, rows_of
 from cluster.tools.status.load import added_up
 from cluster.tools.status.status import Processes
 from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one
@@ -63,8 +65,6 @@ FILES: Final = {
 }
 STOP_TIMEOUT_S: Final = 1
 DOCUMENTS_SHOWN_MAX: Final = 100
-SPACES_WITH_ERRORS_MAX: Final = 50
-ERRORS_SHOWN_MAX: Final = 20
 STATUS_LEFT_OUT: Final = (
     "placement",
     "replicas_lagging",
@@ -117,6 +117,7 @@ class DashboardServer:
             "live": self._live,
             "shards": self._shards,
             "spaces": self._spaces,
+            "failures": self._failures,
             "documents": self._documents,
             "search": self._search,
             "document": self._document,
@@ -199,7 +200,7 @@ class DashboardServer:
         try:
             while True:
                 changed = self._changed
-                if readings.status and readings.status is not shown:
+                if readings.is_current and readings.status is not shown:
                     shown = readings.status
                     yield event("status", self._status(shown))
                 if readings.sampled > sampled:
@@ -215,11 +216,13 @@ class DashboardServer:
         principal.
         """
         status = {**status, "changes": self._actions is not None, "named": not self._key}
+        status["restart"] = self._with_selection(moot("dashboard", read_only=self._actions is None))
         if not status["reachable"]:
-            found: list[Row] = [
-                {"severity": "error", "about": "cluster", "text": f"{address}: {error}", "next": []}
-                for address, error in status["errors"].items()
-            ]
+            texts = [f"{address}: {error}" for address, error in status["errors"].items()]
+            if status["state"] == "refused":  # every node gives the same reason
+                texts = list(dict.fromkeys(status["errors"].values()))
+            severity = "note" if status.get("reason") == PermissionDenied.reason else "error"
+            found: list[Row] = [{"severity": severity, "about": "cluster", "text": text, "next": []} for text in texts]
             for last in found[-1:]:
                 last["next"] = self._step(status["next"])
             return {**status, "findings": found}
@@ -232,29 +235,25 @@ class DashboardServer:
         if not status.get("reachable"):
             raise InvalidRequest("no node has reported the cluster's status yet")
         listed = await ask_one(await self._readings.find_gateway(), "ListShards")
-        return JSONResponse(shards_page(listed, status, one(request, "find").strip(), SHOWN_MAX))
+        return JSONResponse(shards_page(listed, status, one(request, "find").strip(), _number(request, "limit")))
 
     async def _spaces(self, request: Request) -> Response:
         routes = await gateways(self._routes())
-        listed = (await ask_one(next(iter(routes.values())), "ListSpaces")).spaces
-
-        asked = listed[:SPACES_WITH_ERRORS_MAX] if _number(request, "errors") else []
-        failed = await asyncio.gather(*(_errors(routes, space.name) for space in asked))
-        errors = dict(zip([space.name for space in listed], failed, strict=False))
-
-        rows = [
-            {
-                "space": space.name,
-                "version": space.version,
-                "code_hash": space.code_hash.hex(),
-                "deployed_by": space.deployed_by,
-                "deployed_at_ms": space.deployed_at_ms,
-                "deployments": space.deployments,
-                "errors": errors.get(space.name),
-            }
-            for space in listed
-        ]
+        rows = rows_of((await ask_one(next(iter(routes.values())), "ListSpaces")).spaces)
         return JSONResponse({"spaces": rows, "deploy": self._with_selection("moot space deploy NAME FILE")})
+
+    async def _failures(self, request: Request) -> Response:
+        spaces = request.query_params.getlist("space")
+        for space in spaces:
+            check_space(space)
+        limit = _number(request, "limit")
+        routes = await gateways(self._routes())
+        rows = await asyncio.gather(*(space_failures(routes, space, limit) for space in spaces))
+        for space, row in zip(spaces, rows, strict=True):
+            repeat = moot("doc failures", space, repeat=True)
+            dismiss = moot("doc failures", space, dismiss=True)
+            row["next"] = self._step(f"fix the cause, then: {repeat}; or forget them: {dismiss}")
+        return JSONResponse(dict(zip(spaces, rows, strict=True)))
 
     # -- documents ---------------------------------------------------------------------------------------------------
 
@@ -310,17 +309,12 @@ class DashboardServer:
 
     async def _do(self, request: Request) -> Response:
         actions, order = await self._parse_order(request)
-        result = await actions.run(order.action, order.fields)
-        if isinstance(result, dict) and "error" in result:
-            failed = result["error"]
-            what = f"{failed['message']}; {failed['state']}" if failed["state"] else failed["message"]
-            step = parts_of(failed["next"])
-            if failed["reason"] == ConsentRequired.reason and (digest := failed["details"].get("digest")):
-                words = [*actions.command(order.action, order.fields), "--consent", digest]
-                step = self._step(f"to accept this plan, run: {command_line(words)}")
-            body = {"reason": failed["reason"], "message": what, "next": step, "details": failed["details"]}
-            return JSONResponse({"error": body}, status_code=409)
-        return JSONResponse({"told": result})
+        outcome = await actions.run(order.action, order.fields)
+        step = parts_of(outcome.next_step)
+        if outcome.consent:
+            words = [*actions.command(order.action, order.fields), "--consent", outcome.consent]
+            step = self._step(f"to accept this plan, run: {command_line(words)}")
+        return JSONResponse({"outcome": outcome.code.name.lower(), "output": outcome.output, "next": step})
 
     async def _parse_order(self, request: Request) -> tuple[Actions, _ActionRequest]:
         if self._actions is None:
@@ -336,20 +330,6 @@ class _ActionRequest(msgspec.Struct, forbid_unknown_fields=True):
 
     action: str
     fields: dict[str, str]
-
-
-async def _errors(routes: dict[str, NodeRoute], space: str) -> list[Row] | None:
-    """Return a space's recent errors from all nodes, newest first; None if the caller is not authorized to see them."""
-    answers = await ask_all(routes, "ListSpaceErrors", space=space, limit=ERRORS_SHOWN_MAX)
-    if any(isinstance(answer, REFUSALS) for answer in answers.values()):
-        return None
-    found = {
-        each.error_id: row_of(each)
-        for answer in answers.values()
-        if not isinstance(answer, ClusterError)
-        for each in answer.errors
-    }
-    return sorted(found.values(), key=lambda row: -row["time_ms"])[:ERRORS_SHOWN_MAX]
 
 
 def _target(request: Request) -> DocumentId:

@@ -8,8 +8,6 @@ from typing import Any, Final
 
 from cluster.tools.rpc.rows import Row, value_of
 
-SHOWN_MAX: Final = 200
-
 CONDITIONS: Final = ("no majority", "no leader", "halted", "replaying", "lags", "lacks a replica", "changes", "fine")
 """The shard conditions, from most to least severe."""
 

@@ -2,7 +2,9 @@
 
 import asyncio
 import time
+from functools import partial
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 from cluster.errors import Unavailable
 from cluster.tools.dashboard import poller
@@ -46,3 +48,12 @@ async def test_the_gateway_is_a_node_that_reported_its_counters():
     await sampled.wait()
     following.cancel()
     assert await metrics.find_gateway() == nodes.by_name["n2"]
+
+
+def test_a_status_that_is_no_longer_refreshed_is_not_current(monkeypatch):
+    monkeypatch.setattr(poller, "time", SimpleNamespace(monotonic=elapsed_s))
+    monkeypatch.setattr(poller, "overview_data", AsyncMock(return_value={"reachable": True}))
+    for is_watched in (True, False):
+        metrics = MetricsPoller(list, None, bool, partial(bool, is_watched))
+        run_for(2.5, metrics.follow_status())
+        assert metrics.is_current is is_watched

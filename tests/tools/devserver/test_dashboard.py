@@ -37,6 +37,7 @@ READING = {
     "ListShards",
     "ListSpaces",
     "ListSpaceErrors",
+    "ListFailures",
 }
 
 
@@ -78,7 +79,7 @@ async def test_a_cluster_that_does_not_answer_is_a_finding_too() -> None:
         (found,) = status["findings"]
         assert (status["state"], found["severity"]) == ("unreachable", "error")
         assert found["text"].startswith("127.0.0.1:9: ")
-        assert (await page.get("/api/spaces?errors=0")).status == 503
+        assert (await page.get("/api/spaces")).status == 503
 
 
 async def test_rates_are_what_all_nodes_answered_since_the_last_second(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,9 +122,10 @@ async def test_only_queries_reach_the_cluster() -> None:
         nodes[0].answers["ListSpaceErrors"] = [{"errors": [{"error_id": "e1", "traceback": "line 7"}]}]
         async with dashboard(lambda: places_of(nodes)) as page:
             await page.until("status", reachable)
-            assert (await page.ask("shards?find="))["found"] == 0
-            (space,) = (await page.ask("spaces?errors=1"))["spaces"]
-            assert [each["traceback"] for each in space["errors"]] == ["line 7"]
+            assert (await page.ask("shards?find=&limit=1"))["found"] == 0
+            assert [each["space"] for each in (await page.ask("spaces"))["spaces"]] == ["chat"]
+            (group,) = (await page.ask("failures?space=chat&limit=1"))["chat"]["groups"]
+            assert group["traceback"] == "line 7"
         assert {method for method, _ in nodes[0].admin_calls} <= READING
 
 
@@ -249,7 +251,7 @@ async def test_pages_of_other_sites_get_nothing() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.routes) as page:
         for headers in ({"host": "evil.example"}, {"origin": "http://evil.example"}, {"sec_fetch_site": "cross-site"}):
-            for path in ("/", "/api/live", "/api/spaces?errors=0"):
+            for path in ("/", "/api/live", "/api/spaces"):
                 assert (await page.get(path, **headers)).status == 403, (headers, path)
         shown = await page.get("/")
         policy = shown.headers["content-security-policy"]
@@ -262,10 +264,10 @@ async def test_pages_of_other_sites_get_nothing() -> None:
 async def test_in_a_secure_cluster_only_a_client_with_the_full_url_sees_anything() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.routes, key="sesame") as page:
-        for path in ("live", "shards?find=", "spaces?errors=0", "documents?space=a&prefix=", "document?name=a/b&after=0"):
+        for path in ("live", "shards?find=", "spaces", "documents?space=a&prefix=", "document?name=a/b&after=0"):
             for headers in ({}, {"authorization": "Bearer sesam"}):
                 assert (await page.get(f"/api/{path}", **headers)).status == 401, path
-        assert (await page.get("/api/spaces?errors=0", authorization="Bearer sesame")).status == 503, "no node answers"
+        assert (await page.get("/api/spaces", authorization="Bearer sesame")).status == 503, "no node answers"
         assert [(await page.get(path)).status for path in FILES] == [200] * len(FILES), "the page itself has no secrets"
 
 

@@ -8,9 +8,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from cluster.cli.consent import how_to_consent
 from cluster.cli.node import drain
+from cluster.cli.output import report
 from cluster.errors import ClusterError, InvalidRequest
-from cluster.tools.dashboard.actions import Actions
+from cluster.foundation.command_errors import Exit, Refused
+from cluster.foundation.consent import Plan
+from cluster.tools.dashboard.actions import Actions, Outcome
 from cluster.tools.dashboard.server import DashboardServer
 from cluster.tools.rpc.calls import ClusterAccess
 from tests.cli.terminal import called
@@ -40,6 +44,23 @@ def test_each_action_is_a_command_that_can_be_typed(
     assert tried.json["error"]["reason"] == "UNAVAILABLE", "its words are those that the command takes, and no node answers"
 
 
+@pytest.mark.parametrize("action", ["send", "answer", "repair", "back"])
+def test_no_action_trims_or_reformats_its_input(action: str) -> None:
+    value = '{"a":" x ","b":0.10000000000000000001,"c":"\\ud83d"}'
+    fields = {"document": "chat/pad ", "channel": "say", "value": value, "path": "/a ", "position": "1.2", "reason": " why "}
+    words = Actions().command(action, fields)
+    assert words[2] == "chat/pad "
+    assert (
+        words[3:]
+        == {
+            "send": ["say", value],
+            "answer": [value],
+            "repair": ["--patch", f'[{{"op": "replace", "path": "/a ", "value": {value}}}]', "--reason= why "],
+            "back": ["--back-to", "1.2", "--reason= why "],
+        }[action]
+    )
+
+
 @pytest.mark.parametrize(
     ("action", "fields", "told"),
     [
@@ -50,6 +71,8 @@ def test_each_action_is_a_command_that_can_be_typed(
         ("repair", {"path": "/title", "value": "1"}, "reason is missing"),
         ("back", {"position": "1.2.3", "reason": "x"}, "not a valid position"),
         ("drain", {"node": "--undo"}, "not a valid node"),
+        ("back", {"position": "1.2", "reason": "a\0b"}, "cannot contain the character U"),
+        ("answer", {"value": "[" + "1," * 70_000 + "1]"}, "exceeds 128 KiB"),
         ("down", {}, "no action"),
     ],
 )
@@ -74,22 +97,34 @@ async def test_only_the_page_itself_may_run_actions_and_a_read_only_page_may_not
             assert (await page.post(path, {"action": "send"}, **known)).status == 400
         assert (await page.post("/api/line", order, **known)).json["line"].startswith("moot doc send")
         failed = await page.post("/api/do", order, **known)
-        assert (failed.status, failed.reason) == (409, "UNAVAILABLE")
-        assert "nothing changed" in failed.json["error"]["message"]
+        assert failed.json["outcome"] == "unreachable"
+        assert "nothing changed" in failed.json["output"]
         assert failed.headers["x-accel-buffering"] == "no", "nginx must pass on events at once"
     async with dashboard(lambda: NOWHERE.routes) as page:
         refused = await page.post("/api/do", order)
         assert (refused.status, refused.reason) == (403, "PERMISSION_DENIED")
 
 
-async def test_an_action_that_needs_consent_shows_the_command_that_gives_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    refusal = {"reason": "CONSENT_REQUIRED", "message": "eve is back", "state": "", "next": "", "details": {"digest": "1f"}}
-    monkeypatch.setattr(Actions, "run", AsyncMock(return_value={"error": refusal}))
+async def test_an_action_that_needs_consent_shows_the_command_that_gives_it(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan = Plan.of(["1f"], [])
+    report(
+        Refused("eve is back\n  next     moot down", next_step=how_to_consent(plan, []), reason="CONSENT_REQUIRED"),
+        as_json=False,
+    )
+    monkeypatch.setattr(Actions, "run", AsyncMock(return_value=Outcome.of(Exit.REFUSED, capsys.readouterr().err)))
     order = {"action": "back", "fields": {**DOCUMENT, "position": "1.2", "reason": "undo"}}
     async with dashboard(lambda: NOWHERE.routes, actions=Actions()) as page:
-        error = (await page.post("/api/do", order)).json["error"]
-    assert error["message"] == "eve is back"
-    assert error["next"][-1] == {"command": "moot doc repair 'chat/50% off' --back-to 1.2 --reason=undo --consent 1f"}
+        result = (await page.post("/api/do", order)).json
+    assert (result["outcome"], result["output"].splitlines()[0]) == ("refused", "error: eve is back")
+    command = f"moot doc repair 'chat/50% off' --back-to 1.2 --reason=undo --consent {plan.digest}"
+    assert result["next"] == [{"text": "to accept this plan, run: "}, {"command": command}]
+
+
+@pytest.mark.parametrize("status", [-9, Exit.INTERRUPTED])
+def test_the_outcome_of_a_killed_command_is_unknown(status: int) -> None:
+    assert Outcome.of(status, "").code is Exit.UNKNOWN
 
 
 async def test_an_action_that_is_not_utf_8_is_an_invalid_request() -> None:

@@ -1,51 +1,73 @@
-// Forms that change something. Beside each stands the command of `moot` that does the same: the server runs exactly that.
+// Forms that change something. Each shows the `moot` command that the server runs for it, and then what that command printed.
 
-import { complaint, copied, make, order } from "/parts.js";
+import { copied, make, order, put, step, time } from "./parts.js";
 
-// What has the class `changes` is hidden while the page may change nothing: each status says so.
-// action: its name in actions.py. fixed: a function that gives the fields that are already known.
+// By the command's exit code: see `Exit` in command_errors.py.
+const HEADINGS = {
+  done: "Done",
+  no: "Not finished",
+  usage: "Not run",
+  unreachable: "Not run",
+  refused: "Refused",
+  unknown: "Outcome unknown",
+  operator: "Failed",
+};
+const NOT_STARTED = ["INVALID_REQUEST", "INVALID_NAME", "PERMISSION_DENIED", "UNAUTHENTICATED"];
+
+async function run(action, fields) {
+  try {
+    return await order("do", action, fields);
+  } catch (error) { // the command may have run although its response was lost
+    return { outcome: NOT_STARTED.includes(error.reason) ? "usage" : "unknown", output: error.message, next: error.next ?? [] };
+  }
+}
+
+const result = ({ outcome, output, next }) =>
+  make("div", { className: outcome === "done" ? "success" : "complaint", "data-outcome": outcome },
+    make("p", {}, make("strong", {}, HEADINGS[outcome]), make("span", { className: "quiet" }, ` at ${time(Date.now())}`)),
+    make("pre", {}, output),
+    next.length ? step(next) : null);
+
+// Removes the results within `place` that have one of these outcomes, because they no longer hold.
+export function clearResults(place, ...outcomes) {
+  for (const each of place.querySelectorAll("[data-outcome]")) if (outcomes.includes(each.dataset.outcome)) each.remove();
+}
+
+// action: its name in actions.py. fixed: returns the fields that are already known. It is called once, so the form keeps its subject.
 // inputs: [field, label, attributes]; a field of JSON has `code`, and one that may stay empty `required: false`.
 export function form(action, does, fixed, inputs) {
+  const subject = fixed();
   const told = make("div", { className: "told", role: "status" });
   const line = make("p", { className: "next" });
-  const button = make("button", { type: "submit", disabled: true }, does);
+  const button = make("button", { type: "submit" }, does);
   const controls = inputs.map(([name, label, { code, ...attributes }]) => {
-    const input = make(code ? "textarea" : "input", { name, rows: code ? 2 : null, autocomplete: "off", spellcheck: false, required: true, ...attributes });
+    const input = make(code ? "textarea" : "input", { name, rows: code ? 2 : null, autocomplete: "off", autocapitalize: "off", required: true, ...attributes });
+    input.spellcheck = false;
     return make("label", { className: `${code ? "wide" : ""} ${attributes.className ?? ""}` }, label, input);
   });
-  const element = make("form", { className: "action", "data-own": "", "data-key": JSON.stringify([action, fixed()]) }, controls, line, make("div", {}, button), told);
-  const fields = () => ({ ...fixed(), ...Object.fromEntries([...element.querySelectorAll("[name]")].map((each) => [each.name, each.value])) });
+  const element = make("form", { className: "action", "data-own": "", "data-key": JSON.stringify([action, subject]) }, controls, line, make("div", {}, button), told);
+  const fields = () => ({ ...subject, ...Object.fromEntries(new FormData(element)) });
+  const isRunning = () => button.ariaDisabled === "true"; // a disabled button would lose the focus
 
-  let wanted = 0;
+  let previews = 0;
   async function preview() {
-    const mine = ++wanted;
-    if (!element.checkValidity()) { // something is still missing
-      line.replaceChildren();
-      button.disabled = true;
-      return;
-    }
-    try {
-      const { line: command } = await order("line", action, fields());
-      if (mine === wanted) line.replaceChildren(copied(command));
-      button.disabled = false;
-    } catch (error) {
-      if (mine === wanted) line.textContent = error.message;
-      button.disabled = true;
-    }
+    const mine = ++previews;
+    const shown = element.checkValidity() ? await order("line", action, fields()).catch((error) => error) : {};
+    if (mine === previews) put(line, shown, () => (shown.line ? copied(shown.line) : shown.message));
   }
 
-  element.addEventListener("input", preview);
+  element.addEventListener("input", () => {
+    clearResults(told, "done", "usage", "refused");
+    preview();
+  });
+  button.addEventListener("click", (event) => { if (event.detail > 1) event.preventDefault(); });
   element.addEventListener("submit", async (event) => {
     event.preventDefault();
-    button.disabled = true;
+    if (isRunning()) return;
+    button.ariaDisabled = "true";
     told.replaceChildren("Running …");
-    try {
-      const { told: answer } = await order("do", action, fields());
-      told.replaceChildren(make("strong", {}, "Done. "), make("code", {}, JSON.stringify(answer.answer ?? answer)));
-    } catch (error) {
-      told.replaceChildren(complaint(error));
-    }
-    button.disabled = false;
+    told.replaceChildren(result(await run(action, fields())));
+    button.ariaDisabled = null;
   });
   preview();
   return element;
@@ -55,7 +77,7 @@ export function form(action, does, fixed, inputs) {
 export const sender = ["as", "as", { className: "named", placeholder: "you", size: 16, required: false }];
 export const reason = ["reason", "reason", { placeholder: "recorded in the history", size: 34 }];
 
-// Something that opens when it is needed, because each form asks for its command.
+// A panel that builds its forms when it is opened. Like all of the class `changes`, it is hidden in a read-only dashboard.
 // key: what its forms apply to. `put` keeps the panel and its input for as long as the key stays the same.
 export function opening(title, build, key = title) {
   const place = make("div", {});

@@ -1,7 +1,7 @@
 // What is busy now, as `moot top` shows it: see busy.py in overview.
 
-import { addressOf } from "/documents.js";
-import { byId, duration, make, percent, put, table } from "/parts.js";
+import { addressOf } from "./documents.js";
+import { byId, duration, make, percent, put, table } from "./parts.js";
 
 const number = { number: true };
 const name = (title) => [title, (row) => row.name];

@@ -1,7 +1,7 @@
 // Lines over the last five minutes, drawn as SVG. Under each chart are its numbers as a table.
 
-import { make, time } from "/parts.js";
-import { rounded } from "/scale.js";
+import { make, put, time } from "./parts.js";
+import { rounded } from "./scale.js";
 
 const SPAN_MS = 300_000;
 const HEIGHT = 150;
@@ -76,11 +76,11 @@ export class Chart {
     if (this.pointed !== null) parts.push(svg("line", { class: "pointer", x1: x(shown), x2: x(shown), y1: TOP, y2: y(0) }));
     this.drawing.setAttribute("viewBox", `0 0 ${width} ${HEIGHT}`);
     this.drawing.replaceChildren(...parts);
-    this.legend.replaceChildren(...this.lines.flatMap((line, place) => {
+    put(this.legend, [shown, this.pointed], () => [...this.lines.flatMap((line, place) => {
       const value = line.of(shown);
       const key = svg("svg", { class: "key", viewBox: "0 0 22 6", "aria-hidden": "true" }, svg("path", { class: `line line-${place}`, d: "M0 3H22" }));
       return [make("div", {}, make("dt", {}, key, line.name), make("dd", {}, value === null || value === undefined ? "–" : line.form(value)))];
-    }), make("div", { className: "when quiet" }, this.pointed === null ? "" : time(shown.at_ms)));
+    }), make("div", { className: "when quiet" }, this.pointed === null ? "" : time(shown.at_ms))]);
   }
 
   nearest(at) {
@@ -89,10 +89,10 @@ export class Chart {
 
   showNumbers() {
     if (!this.details.open) return;
-    const rows = [];
-    for (const sample of this.samples.toReversed()) if (!rows.length || rows.at(-1).at_ms - sample.at_ms >= ROW_MS) rows.push(sample);
+    const period = (sample) => Math.floor(sample?.at_ms / ROW_MS); // fixed periods keep the rows the same from second to second
+    const rows = this.samples.filter((sample, place) => period(sample) !== period(this.samples[place - 1])).toReversed();
     const cells = (sample) => this.lines.map((line) => make("td", { className: "number" }, line.of(sample) === null || line.of(sample) === undefined ? "–" : line.form(line.of(sample))));
     const head = make("tr", {}, make("th", { scope: "col" }, "at"), this.lines.map((line) => make("th", { scope: "col", className: "number" }, line.name)));
-    this.numbers.replaceChildren(make("table", { className: "plain" }, make("thead", {}, head), make("tbody", {}, rows.map((sample) => make("tr", {}, make("th", { scope: "row" }, time(sample.at_ms)), cells(sample))))));
+    put(this.numbers, rows, () => make("table", { className: "plain" }, make("thead", {}, head), make("tbody", {}, rows.map((sample) => make("tr", { "data-key": sample.at_ms }, make("th", { scope: "row" }, time(sample.at_ms)), cells(sample))))));
   }
 }

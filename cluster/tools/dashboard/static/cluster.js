@@ -1,12 +1,13 @@
 // How the cluster is: the verdict with its findings, rates, nodes and shards.
 
-import { form } from "/actions.js";
-import { showBusy } from "/busy.js";
-import { Chart } from "/charts.js";
-import { ask, byId, complaint, duration, make, percent, plural, put, rate, sign, size, state, step, table } from "/parts.js";
+import { clearResults, form } from "./actions.js";
+import { showBusy } from "./busy.js";
+import { Chart } from "./charts.js";
+import { ask, byId, complaint, duration, kindOf, make, more, percent, plural, put, rate, sign, size, state, step, table } from "./parts.js";
 
 const SAMPLES_MAX = 300;
 const SHARDS_FIRST = 12;
+const SHARDS_MORE = 200;
 const SHARDS_EVERY_MS = 3_000;
 const CLOCK_BLUR_MS = 100;
 
@@ -23,41 +24,74 @@ const charts = [
 ];
 let status = null;
 let shardsShown = SHARDS_FIRST;
+let shardRequests = 0;
+let offered = null; // the drain on offer: {node, undo}
 
 const TITLES = {
   unreachable: "No node is reachable",
-  refused: "You do not have permission to view the cluster status",
+  refused: "The cluster has refused the dashboard's credentials",
 };
 
+const isDenied = () => status.reason === "PERMISSION_DENIED";
+
+// Returns whether the findings have changed.
 export function showStatus(now) {
+  const before = status;
   status = now;
   document.body.toggleAttribute("data-changes", status.changes);
   document.body.toggleAttribute("data-named", status.named);
+  showVerdict();
+  byId("charts").hidden = status.state === "refused";
+  byId("denied").hidden = !isDenied();
+  for (const each of ["nodes", "busy", "shards"]) byId(each).closest("section").hidden = !status.reachable;
+  const hasChanged = JSON.stringify(before?.findings) !== JSON.stringify(status.findings);
+  if (status.reachable) {
+    showNodes();
+    showBusy(status.busy);
+    if (before) clearOutdated(before);
+    if (hasChanged) refreshShards();
+  }
+  return hasChanged;
+}
+
+function severity(problems) {
+  if (isDenied()) return "note";
+  if (!status.reachable || status.shards_unavailable.length) return "error";
+  return status.healthy && !problems ? "healthy" : "warning";
+}
+
+function showVerdict() {
   const problems = status.findings.filter((each) => each.severity !== "note" && !each.consequence).length;
-  const title = status.summary ?? TITLES[status.state];
-  const kind = !status.reachable || status.shards_unavailable.length ? "bad" : status.healthy && !problems ? "good" : "warn";
-  document.title = `${problems ? `(${problems}) ` : ""}moot: ${status.state}`;
-  byId("verdict").className = `verdict is-${kind}`;
-  put(byId("verdict-title"), [title, kind], () => [sign({ bad: "error", warn: "warning", good: "healthy" }[kind]), title]);
+  const title = isDenied() ? "Only observers can see the cluster's status" : status.summary ?? TITLES[status.state];
+  const word = severity(problems);
+  document.title = isDenied() ? "moot dashboard" : `${problems ? `(${problems}) ` : ""}moot: ${status.state}`;
+  byId("verdict").className = `verdict is-${kindOf(word)}`;
+  put(byId("verdict-title"), [title, word], () => [sign(word), title]);
   const facts = status.reachable
     ? [`${status.nodes_alive} of ${plural(status.nodes_total, "node")}`, plural(status.shards_total, "shard"), status.tolerance, `cluster ${status.cluster_id.slice(0, 8)}`]
     : [];
-  byId("verdict-facts").textContent = facts.join("  ·  ");
-  const before = byId("findings").dataset.shape;
+  put(byId("verdict-facts"), facts, () => facts.join("  ·  "));
   put(byId("findings"), status.findings, () => status.findings.map(finding));
-  if (before !== byId("findings").dataset.shape && status.reachable) refreshShards();
-  byId("verdict-more").textContent = problems ? `${plural(problems, "problem")}: show ${problems === 1 ? "it" : "them"}` : "";
-  for (const each of ["nodes", "busy", "shards"]) byId(each).closest("section").hidden = !status.reachable; // what was is not what is
-  if (!status.reachable) return;
-  showNodes();
-  showBusy(status.busy);
+  put(byId("verdict-more"), problems, () => (problems ? `${plural(problems, "problem")}: show ${problems === 1 ? "it" : "them"}` : null));
+}
+
+// Removes the results of actions that the change from the status `before` has made untrue.
+function clearOutdated(before) {
+  const isServing = (each) => each.reachable && each.shards_unavailable.length === 0;
+  if (isServing(status) && !isServing(before)) clearResults(document, "unreachable");
+  if (!offered || !before.reachable) return;
+  const conditions = (each) => each.nodes.map(condition).join();
+  if (conditions(status) !== conditions(before)) clearResults(byId("node-change"), "refused");
+  const isInEffect = (each) => each.nodes.some((node) => node.node_id === offered.node && drained(node) !== offered.undo);
+  if (isInEffect(before) && !isInEffect(status)) clearResults(byId("node-change"), "done", "no");
 }
 
 const finding = (each) =>
-  make("li", { className: `finding ${each.severity}` }, each.consequence ? make("span", { className: "quiet" }, "so") : state(each.severity), make("div", {}, make("p", { className: "what" }, each.text), each.next.length ? step(each.next) : null));
+  make("li", { className: `finding ${each.severity}`, "data-key": each.about }, each.consequence ? make("span", { className: "quiet" }, "so") : state(each.severity), make("div", {}, make("p", { className: "what" }, each.text), each.next.length ? step(each.next) : null));
 
-export function addSamples(more) {
-  samples.push(...more);
+export function addSamples(sent) {
+  const newest = samples.at(-1)?.at_ms ?? 0;
+  samples.push(...sent.filter((sample) => sample.at_ms > newest)); // each connection begins with all that the server has
   samples.splice(0, samples.length - SAMPLES_MAX);
   charts.forEach((chart) => chart.show(samples));
   if (status?.reachable) showNodes();
@@ -77,11 +111,19 @@ function clock(ms) {
 
 const drained = (node) => node.standing === "draining";
 
-function offerDrain(node) {
-  const { node_id } = node;
-  const does = drained(node) ? `Allow ${node_id} to lead again` : `Transfer all leaderships away from ${node_id}`;
-  const close = make("button", { type: "button", className: "end", onclick: () => byId("node-change").replaceChildren() }, "Close");
-  byId("node-change").replaceChildren(make("div", { className: "bar" }, make("h3", {}, node_id), close), form(drained(node) ? "undrain" : "drain", does, () => ({ node: node_id }), []));
+function offerDrain(node, undo) {
+  offered = { node, undo };
+  const place = byId("node-change");
+  const does = undo ? `Allow ${node} to lead again` : `Transfer all leaderships away from ${node}`;
+  const close = () => {
+    offered = null;
+    put(place, null, () => []);
+  };
+  put(place, offered, () => [
+    make("div", { className: "bar" }, make("h2", {}, `${undo ? "Undrain" : "Drain"} ${node}`), make("button", { type: "button", className: "end", onclick: close }, "Close")),
+    form(undo ? "undrain" : "drain", does, () => ({ node }), []),
+  ]);
+  place.focus();
 }
 
 function showNodes() {
@@ -108,7 +150,7 @@ function showNodes() {
     ["clock", (node) => clock(node.clock_ahead_ms), number],
     ["uptime", (node) => duration(node.uptime_ms), number],
     ["gateway", (node) => node.gateway_address],
-    ["", (node) => make("button", { type: "button", className: "changes link", onclick: () => offerDrain(node) }, drained(node) ? "undrain" : "drain")],
+    ["", (node) => make("button", { type: "button", className: "changes link", onclick: () => offerDrain(node.node_id, drained(node)) }, drained(node) ? "undrain" : "drain")],
   ];
   columns.splice(1, 0, ...labels.map((label) => [label, (node) => node.labels[label] ?? ""]));
   if (releases.size > 1) columns.push(["release", (node) => node.version]);
@@ -135,19 +177,22 @@ function showNodes() {
 
 async function refreshShards() {
   const place = byId("shards");
-  const wanted = byId("shards-find").value;
+  const mine = ++shardRequests;
   try {
-    const found = await ask("shards", { find: wanted.trim() });
-    if (wanted === byId("shards-find").value) showShards(place, found); // or somebody types on
+    const found = await ask("shards", { find: byId("shards-find").value, limit: shardsShown });
+    if (mine === shardRequests) showShards(place, found);
   } catch (error) {
+    if (mine !== shardRequests) return;
+    put(byId("shards-conditions"), null, () => []);
     put(place, error, () => complaint(error));
   }
 }
 
 function showShards(place, found) {
   put(byId("shards-conditions"), found.conditions, () => found.conditions.map((each) =>
-    make("button", { type: "button", className: "chip", "aria-label": `Show shards: ${each.condition}`, onclick: () => search(each.condition) }, state(each.condition), ` ${each.count.toLocaleString("en")}`)));
-  const rows = found.shards.slice(0, shardsShown);
+    make("button", { type: "button", className: "chip", "data-key": each.condition, "aria-label": `Show shards: ${each.condition}`, onclick: () => search(each.condition) }, state(each.condition), ` ${each.count.toLocaleString("en")}`)));
+  const rows = found.shards;
+  const hidden = found.found - rows.length;
   put(place, [rows, found.found], () => [
     rows.length === 0 ? make("p", { className: "quiet" }, "No shard matches.") : table("Shards", [
       ["shard", (row) => String(row.shard)],
@@ -157,14 +202,13 @@ function showShards(place, found) {
       ["share of keys", (row) => (row.shard === 0 ? "system" : `${row.keys_permille / 10}%`), { number: true }],
       ["log index", (row) => row.commit_index.toLocaleString("en"), { number: true }],
     ], rows),
-    more(found),
+    hidden > 0 ? more(`Show ${Math.min(hidden, SHARDS_MORE)} more of ${hidden.toLocaleString("en")}`, showMoreShards) : null,
   ]);
 }
 
-function more(found) {
-  const hidden = found.shards.length - shardsShown;
-  if (hidden > 0) return make("button", { type: "button", className: "more", onclick: () => { shardsShown = found.shards.length; refreshShards(); } }, `Show ${hidden} more`);
-  return make("p", { className: "quiet" }, found.found > found.shards.length ? `and ${plural(found.found - found.shards.length, "more shard")}: search by ID or node` : "");
+function showMoreShards() {
+  shardsShown += SHARDS_MORE;
+  refreshShards();
 }
 
 function search(text) {

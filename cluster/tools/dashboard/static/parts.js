@@ -1,6 +1,7 @@
 // What all views share: elements, calls to the server, and numbers as people read them.
 // Text from documents and nodes is only ever inserted as text, never as HTML.
 
+/** @type {(id: string) => any} */
 export const byId = (id) => document.getElementById(id);
 
 /** @type {WeakMap<EventTarget, Record<string, (event: any) => void>>} The handlers from an element's latest rendering. */
@@ -119,14 +120,15 @@ function updateNode(old, fresh) {
   updateChildren(old, [...fresh.childNodes]);
 }
 
-// The address that the dashboard prints for a secure cluster ends with a key. It stays in this tab.
-const given = new URLSearchParams(location.hash.slice(1)).get("key");
-if (given) {
-  sessionStorage.setItem("key", given);
-  history.replaceState(null, "", "#/");
+// The URL that the dashboard prints for a secure cluster ends with a key, which stays in this tab. Returns whether it had one.
+// view: the fragment that takes the key's place.
+export function takeKey(view) {
+  const key = new URLSearchParams(location.hash.slice(1)).get("key");
+  if (!key) return false;
+  sessionStorage.setItem("key", key);
+  history.replaceState(null, "", view || "#/");
+  return true;
 }
-const key = sessionStorage.getItem("key");
-const headers = key ? { authorization: `Bearer ${key}` } : {};
 
 // Throws {reason, message, next}.
 export async function ask(name, parameters = {}) {
@@ -134,17 +136,21 @@ export async function ask(name, parameters = {}) {
   return response.json();
 }
 
-// Sends an order: see actions.py. Throws like `ask`.
+// Sends an action: see actions.py. Throws like `ask`.
 export async function order(name, action, fields) {
-  const sent = { method: "POST", headers: { ...headers, "content-type": "application/json" }, body: JSON.stringify({ action, fields }) };
+  const sent = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ action, fields }) };
   const response = await open(name, {}, undefined, sent);
   return response.json();
 }
 
-export async function open(name, parameters = {}, signal = undefined, sent = { headers }) {
+/** @type {(name: string, parameters?: any, signal?: AbortSignal, sent?: RequestInit) => Promise<Response>} */
+export async function open(name, parameters = {}, signal = undefined, sent = {}) {
+  const headers = new Headers(sent.headers);
+  const key = sessionStorage.getItem("key");
+  if (key) headers.set("authorization", `Bearer ${key}`);
   let response;
   try {
-    response = await fetch(`/api/${name}?${new URLSearchParams(parameters)}`, { ...sent, signal });
+    response = await fetch(`/api/${name}?${new URLSearchParams(parameters)}`, { ...sent, headers, signal });
   } catch {
     throw { message: "the dashboard is not responding", next: [] };
   }
@@ -169,8 +175,11 @@ export const step = (parts) => make("p", { className: "next" }, parts.map((part)
 export const complaint = (error) =>
   make("div", { className: "complaint", role: "alert" }, make("p", {}, error.message ?? String(error)), error.next?.length ? step(error.next) : null);
 
+// A button that continues a list.
+export const more = (label, onclick) => make("button", { type: "button", className: "more", onclick }, label);
+
 // columns: [title, cell, {number}]. On narrow screens each row becomes a small card, whose cells have their titles.
-export function table(label, columns, rows, attributes = () => ({})) {
+export function table(label, columns, rows, attributes = (_row) => ({})) {
   const head = columns.map(([title, , options]) => make("th", { scope: "col", className: options?.number ? "number" : "" }, title));
   const body = rows.map((row) => {
     const cells = columns.map(([title, cell, options], place) =>
@@ -183,9 +192,9 @@ export function table(label, columns, rows, attributes = () => ({})) {
 export const unknown = () => make("span", { className: "quiet", title: "unknown" }, "?");
 
 const WORDS = {
-  bad: ["dead", "stopped", "cut off", "no majority", "no leader", "halted", "lags", "error", "left", "unreachable", "refused"],
-  warn: ["suspect", "paused", "starting", "replaying", "draining", "decommissioning", "lacks a replica", "warning", "degraded", "unknown"],
-  note: ["changes", "note"],
+  bad: ["dead", "stopped", "cut off", "no majority", "no leader", "halted", "lags", "error", "left", "unreachable", "refused", "pending"],
+  warn: ["suspect", "paused", "starting", "replaying", "draining", "decommissioning", "lacks a replica", "warning", "degraded", "unknown", "failed"],
+  note: ["changes", "note", "not pending", "nothing pending"],
 };
 const SIGNS = { bad: "✕", warn: "!", note: "i", good: "✓" };
 export const kindOf = (word) => Object.keys(WORDS).find((kind) => WORDS[kind].includes(word)) ?? "good";
@@ -200,8 +209,8 @@ export const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "");
 
 export function size(bytes) {
   if (bytes === null || bytes === undefined) return null;
-  for (const [unit, shift] of [["TiB", 40], ["GiB", 30]]) if (bytes >= 2 ** shift) return `${(bytes / 2 ** shift).toFixed(1)} ${unit}`;
-  for (const [unit, shift] of [["MiB", 20], ["KiB", 10]]) if (bytes >= 2 ** shift) return `${Math.floor(bytes / 2 ** shift)} ${unit}`;
+  for (const [unit, shift] of Object.entries({ TiB: 40, GiB: 30 })) if (bytes >= 2 ** shift) return `${(bytes / 2 ** shift).toFixed(1)} ${unit}`;
+  for (const [unit, shift] of Object.entries({ MiB: 20, KiB: 10 })) if (bytes >= 2 ** shift) return `${Math.floor(bytes / 2 ** shift)} ${unit}`;
   return plural(bytes, "byte");
 }
 
