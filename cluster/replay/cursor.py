@@ -39,6 +39,11 @@ class Cursor:
         """The document at the cursor, or None if it does not exist at this position."""
         return instance_in(self._replay.live)
 
+    @property
+    def program(self) -> Program | None:
+        """The code that the document runs at the cursor."""
+        return self._replay.live.program
+
     def go_to(self, place: int) -> None:
         """Seek to the state after `place` commands.
 

@@ -13,6 +13,7 @@ from cluster.ids import DocumentId, ShardId
 from cluster.shard.storage.engine import Batch
 from cluster.shard.storage.history import HistoryStore
 from cluster.tools.dashboard.history_cache import HistoryCache
+from cluster.tools.dashboard.holders import Holders
 from cluster.tools.rpc.calls import ClusterAccess
 from tests.cli.companion import called_apart
 from tests.cli.scripted import scripted, typed
@@ -103,11 +104,12 @@ async def test_every_command_reports_a_gap(tmp_path, last_missing):
         assert listed == [*range(1, 5), *range(last_missing + 1, CURRENT + 1)]
 
         places = ClusterAccess([address], lambda who: {"principal": "ann@acme"}).routes
-        pasts = HistoryCache(lambda: places, lambda: asyncio.sleep(0, places[0]))
+        pasts = HistoryCache(Holders(lambda: places), asyncio.Lock())
         with patience():
-            about = await pasts.document(DOCUMENT, 0)
+            about = await pasts.document(DOCUMENT)
             assert named in about["why_not"]
-            assert json.loads(await pasts.at(DOCUMENT, about["last"], None))["value"] == {"total": 7}
+            assert json.loads(await pasts.at(DOCUMENT, None, None))["value"] == {"total": 7}
+            assert [each["step"] for each in (await pasts.commands(DOCUMENT, None))["commands"]] == listed[::-1]
 
         for last in (4, CURRENT):
             remove(1, last)

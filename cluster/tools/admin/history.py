@@ -75,7 +75,7 @@ async def _first_running(routes: Mapping[str, NodeRoute], holders: Sequence[str]
 
 async def current_record(ask: Ask, target: DocumentId) -> DocumentCheckpoint:
     """Fetch the current record of a document. Raises UnknownDocument, also if the document was deleted."""
-    record = decode_record((await _inspect(ask, target, with_record=True)).record)
+    record = decode_record((await inspect_document(ask, target, with_record=True)).record)
     if not record.alive:
         raise UnknownDocument(f"{target} does not exist")
     return record
@@ -176,7 +176,7 @@ async def _most_complete(routes: Mapping[str, NodeRoute], target: DocumentId, re
         current = best.position
     except HistoryTrimmed as error:
         failure = error
-        current = _position((await _inspect(ask, target)).position)
+        current = _position((await inspect_document(ask, target)).position)
 
     for node in holders[holders.index(asked) + 1 :]:
         if best is None or any(best.shortfall):
@@ -191,7 +191,8 @@ async def _most_complete(routes: Mapping[str, NodeRoute], target: DocumentId, re
     return best
 
 
-async def _inspect(ask: Ask, target: DocumentId, *, with_record: bool = False) -> Any:
+async def inspect_document(ask: Ask, target: DocumentId, *, with_record: bool = False) -> Any:
+    """Return a node's InspectDocument response. Raises ClusterError."""
     return await ask("InspectDocument", document={"space": target.space, "key": target.key}, with_record=with_record)
 
 
@@ -379,10 +380,14 @@ async def exported_state(addresses: Sequence[NodeRoute], target: DocumentId, at:
         warn(f"{failure}; using its current state")
     else:
         return best.unwrap(warn)
+    return await current_export(best.ask, target)
 
-    inspected = await _inspect(best.ask, target, with_record=True)
+
+async def current_export(ask: Ask, target: DocumentId) -> dict[str, Any]:
+    """Return an export that has no commands, and starts from the document's current checkpoint. Raises ClusterError."""
+    inspected = await inspect_document(ask, target, with_record=True)
     record = decode_record(inspected.record)
-    bundles = await _bundles(best.ask, {record.code_hash} if record.alive else set())
+    bundles = await _bundles(ask, {record.code_hash} if record.alive else set())
     return export_of(target, [], bundles, inspected, whole=False, record=inspected.record)
 
 
@@ -415,7 +420,7 @@ async def export_from(
     ask: Ask, target: DocumentId, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
 ) -> Export:
     """Like `best_export`, from a given node that has the document."""
-    inspected = await _inspect(ask, target)
+    inspected = await inspect_document(ask, target)
     if not inspected.exists:
         raise UnknownDocument(f"{target} was never created")
     position = _position(inspected.position)

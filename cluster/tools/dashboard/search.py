@@ -1,63 +1,85 @@
-"""Substring search in the current state of documents, including private fields.
-
-The scan is sequential, and therefore bounded.
-"""
+"""Finds documents by a prefix of their keys, and text in their current state, including private fields."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Program
-from cluster.errors import Unavailable
-from cluster.ids import DocumentId
-from cluster.shard.model.document import decode_record
-from cluster.tools.admin.history import CALL_TIMEOUT_S
-from cluster.tools.rpc.calls import NodeRoute, ask_one
+from cluster.errors import PermissionDenied, UnknownDocument
+from cluster.ids import DocumentId, Position, check_key, check_space
+from cluster.tools.admin.history import current_record, inspect_document
+from cluster.tools.dashboard.holders import Holders
+from cluster.tools.rpc.calls import NodeRoute, ask_documents
 from cluster.tools.rpc.rows import Row
 
-BYTES_MAX: Final = 32 << 20
-"""The search stops after reading this many bytes."""
+DOCUMENTS_PER_PAGE: Final = 100
 AROUND: Final = 30
 """The number of context characters shown before and after a match."""
 
 
-async def search(routes: Mapping[str, NodeRoute], names: Sequence[DocumentId], text: str, running: asyncio.Lock) -> Row:
-    """Search documents for a string. The result has `found`, the first match in each document, and `read`, the number scanned.
+class Finder:
+    """The listing and the text search of documents.
 
-    `running` is held while document code runs. Raises ClusterError.
+    running: held while document code runs.
     """
-    found: list[Row] = []
-    programs: dict[bytes, Program] = {}
-    read = read_bytes = 0
 
-    while read < len(names) and read_bytes < BYTES_MAX:
-        name = names[read]
-        read += 1
-        named = {"space": name.space, "key": name.key}
-        leader = routes.get((await ask_one(next(iter(routes.values())), "Where", document=named)).shard.leader)
-        if leader is None:
-            raise Unavailable(f"the shard of {name} has no reachable leader")
+    def __init__(self, holders: Holders, running: asyncio.Lock) -> None:
+        self._holders = holders
+        self._running = running
+        self._program: Program | None = None
+        """The code of the last document that was searched. The others of its space usually run the same."""
 
-        inspected = await ask_one(leader, "InspectDocument", timeout_s=CALL_TIMEOUT_S, document=named, with_record=True)
-        read_bytes += len(inspected.record)
-        record = decode_record(inspected.record)
-        if not record.alive:
-            continue
+    async def page(self, route: NodeRoute, space: str, prefix: str, token: str) -> Row:
+        """Return a page of the `documents` whose keys have a prefix, and the `token` of the next page. Raises ClusterError.
 
-        if record.code_hash not in programs:
-            brought = await ask_one(leader, "GetBundle", timeout_s=CALL_TIMEOUT_S, code_hash=record.code_hash)
-            async with running:
-                programs[record.code_hash] = await asyncio.to_thread(BundleLoader().load, brought.bundle)
-        async with running:
-            match = await asyncio.to_thread(_first_match, programs[record.code_hash], name, record.state, text)
-        if match is not None:
-            found.append({"document": str(name), **match})
-    return {"found": found, "read": read}
+        The first page has an empty token, and so has the one after the last. Pages follow the order of shards, so the key that
+        equals the prefix is looked up separately, to list it first.
+        """
+        check_space(space)
+        exact = await self._look_up(DocumentId(space, prefix)) if prefix else {}
+        first = {} if token else exact
+
+        others: dict[str, Any] = {}
+        while len(others) < DOCUMENTS_PER_PAGE:
+            size = DOCUMENTS_PER_PAGE - len(others)
+            page = await ask_documents(route, "List", space=space, key_prefix=prefix, page_size=size, page_token=token)
+            others |= {each.document.key: each.position for each in page.documents if each.document.key not in exact}
+            token = page.next_page_token
+            if not token:
+                break
+
+        positions = first | {key: others[key] for key in sorted(others)}
+        documents = [{"key": key, "position": str(Position(at.epoch, at.index))} for key, at in positions.items()]
+        return {"documents": documents, "token": token}
+
+    async def _look_up(self, target: DocumentId) -> dict[str, Any]:
+        """Return a document's position by its key, or nothing if it does not exist."""
+        check_key(target.key)
+        try:
+            inspected = await inspect_document(await self._holders.find(target), target)
+        except PermissionDenied:  # a space may let more principals list its documents than inspect them
+            return {}
+        return {target.key: inspected.position} if inspected.position.epoch and not inspected.deleted else {}
+
+    async def match(self, target: DocumentId, text: str) -> Row | None:
+        """Return the first result of `find_matches` in a document, if any. Raises ClusterError."""
+        ask = await self._holders.find(target)
+        try:
+            record = await current_record(ask, target)
+        except UnknownDocument:  # it was deleted after it was listed
+            return None
+
+        async with self._running:
+            if self._program is None or self._program.code_hash != record.code_hash:
+                brought = await ask("GetBundle", code_hash=record.code_hash)
+                self._program = await asyncio.to_thread(BundleLoader().load, brought.bundle)
+            return await asyncio.to_thread(_first_match, self._program, target, record.state, text)
 
 
 def _first_match(program: Program, name: DocumentId, state: bytes, text: str) -> Row | None:
@@ -79,7 +101,7 @@ def find_matches(text: str, value: Any, path: str) -> Iterator[Row]:
             yield from find_matches(text, member, below)
         return
     shown = value if isinstance(value, str) else json.dumps(value)
-    if (at := shown.lower().find(text.lower())) >= 0:
-        begin = max(0, at - AROUND)
-        end = at + len(text) + AROUND
+    if found := re.search(re.escape(text), shown, re.IGNORECASE):
+        begin = max(0, found.start() - AROUND)
+        end = found.end() + AROUND
         yield {"path": path, "around": f"{'…' if begin else ''}{shown[begin:end]}{'…' if end < len(shown) else ''}"}

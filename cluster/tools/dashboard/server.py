@@ -4,11 +4,12 @@
     GET  /api/shards?find=n1&limit=12                 shards filtered by ID, node or condition; all if `find` is empty
     GET  /api/spaces                                  the spaces
     GET  /api/failures?space=chat&limit=20            the failures of each given space; see failures.py
-    GET  /api/documents?space=chat&prefix=lob         the first documents whose keys have the prefix
-    GET  /api/search?space=chat&prefix=&text=tea      those of them that contain the text
-    GET  /api/document?name=chat/lobby&after=0        a document, and its commands after the given step
-    GET  /api/past?name=chat/lobby&step=3&as=         a principal's view at a step; the full state if `as` is empty
-    GET  /api/why?name=chat/lobby&path=/topic         the commands that changed a value
+    GET  /api/documents?space=chat&prefix=lob&token=  a page of the documents whose keys have the prefix
+    GET  /api/match?name=chat/lobby&text=tea          where a document contains the text
+    GET  /api/document?name=chat/lobby                a document's metadata
+    GET  /api/commands?name=chat/lobby&last=50        a page of its commands up to a step; the latest if `last` is empty
+    GET  /api/past?name=chat/lobby&step=3&as=         a principal's view at a step; by default, the latest full state
+    GET  /api/why?name=chat/a&path=/topic&count=50    the last commands that changed a value
     POST /api/line {action, fields}                   the command line for an action; see actions.py
     POST /api/do {action, fields}                     runs the action and returns the command's outcome and output
 
@@ -46,10 +47,11 @@ from cluster.router.http_server import HOST, settings_of
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.dashboard.failures import space_failures
 from cluster.tools.dashboard.history_cache import HistoryCache
+from cluster.tools.dashboard.holders import Holders
 from cluster.tools.dashboard.poller import MetricsPoller
-from cluster.tools.dashboard.search import search
+from cluster.tools.dashboard.search import Finder
 from cluster.tools.dashboard.shards import shards_page
-from cluster.tools.rpc.calls import NodeRoute, ask_documents, ask_one
+from cluster.tools.rpc.calls import NodeRoute, ask_one
 from cluster.tools.rpc.gateways import gateways
 from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import Row, rows_of
@@ -57,14 +59,16 @@ from cluster.tools.status.load import added_up
 from cluster.tools.status.status import Processes
 from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one
 
-MODULES: Final = ("dashboard", "cluster", "busy", "charts", "scale", "documents", "spaces", "parts", "actions")
+MODULES: Final = (
+    *("dashboard", "cluster", "busy", "charts", "scale", "spaces", "parts", "actions"),
+    *("documents", "document", "answers", "values", "commands"),
+)
 FILES: Final = {
     "/": ("index.html", "text/html"),
     **{f"/{name}.css": (f"{name}.css", "text/css") for name in ("look", "dashboard")},
     **{f"/{name}.js": (f"{name}.js", "text/javascript") for name in MODULES},
 }
 STOP_TIMEOUT_S: Final = 1
-DOCUMENTS_SHOWN_MAX: Final = 100
 STATUS_LEFT_OUT: Final = (
     "placement",
     "replicas_lagging",
@@ -111,7 +115,10 @@ class DashboardServer:
         self._changed = asyncio.Event()
         self._streams = 0
         self._readings = MetricsPoller(node_routes, local, self._notify, lambda: self._streams > 0)
-        self._pasts = HistoryCache(node_routes, self._readings.find_gateway)
+        holders = Holders(node_routes)
+        running = asyncio.Lock()
+        self._pasts = HistoryCache(holders, running)
+        self._finder = Finder(holders, running)
 
         calls: dict[str, Call] = {
             "live": self._live,
@@ -119,8 +126,9 @@ class DashboardServer:
             "spaces": self._spaces,
             "failures": self._failures,
             "documents": self._documents,
-            "search": self._search,
+            "match": self._match,
             "document": self._document,
+            "commands": self._commands,
             "past": self._past,
             "why": self._why,
         }
@@ -258,48 +266,29 @@ class DashboardServer:
     # -- documents ---------------------------------------------------------------------------------------------------
 
     async def _documents(self, request: Request) -> Response:
-        names, more = await self._list_documents(request)
-        return JSONResponse({"documents": names, "more": more})
-
-    async def _search(self, request: Request) -> Response:
-        text = one(request, "text")
-        if not text:
-            raise InvalidRequest("the search text must not be empty")
-        names, more = await self._list_documents(request)
-        found = await search(await gateways(self._routes()), list(map(DocumentId.parse, names)), text, self._pasts.running)
-        return JSONResponse({**found, "more": more or found["read"] < len(names)})
-
-    async def _list_documents(self, request: Request) -> tuple[list[str], bool]:
-        """Return the first documents whose keys have the requested prefix, and whether there are more."""
-        space = one(request, "space")
-        prefix = one(request, "prefix")
-        check_space(space)
-
-        found: list[str] = []
-        token = ""
         route = await self._readings.find_gateway()
-        while len(found) <= DOCUMENTS_SHOWN_MAX:
-            page = await ask_documents(
-                route, "List", space=space, key_prefix=prefix, page_size=DOCUMENTS_SHOWN_MAX + 1, page_token=token
-            )
-            found += [f"{each.document.space}/{each.document.key}" for each in page.documents]
-            token = page.next_page_token
-            if not token:
-                break
-        return sorted(found[:DOCUMENTS_SHOWN_MAX]), len(found) > DOCUMENTS_SHOWN_MAX
+        page = await self._finder.page(route, one(request, "space"), one(request, "prefix"), one(request, "token"))
+        return JSONResponse(page)
+
+    async def _match(self, request: Request) -> Response:
+        return JSONResponse(await self._finder.match(_target(request), one(request, "text")))
 
     async def _document(self, request: Request) -> Response:
-        return JSONResponse(await self._pasts.document(_target(request), _number(request, "after")))
+        target = _target(request)
+        about = await self._pasts.document(target)
+        return JSONResponse(about | {"show": self._with_selection(moot("doc show", target))})
+
+    async def _commands(self, request: Request) -> Response:
+        return JSONResponse(await self._pasts.commands(_target(request), _number_or_none(request, "last")))
 
     async def _past(self, request: Request) -> Response:
         who = one(request, "as")
         principal = Principal.parse(who) if who else None
-        found = await self._pasts.at(_target(request), _number(request, "step"), principal)
+        found = await self._pasts.at(_target(request), _number_or_none(request, "step"), principal)
         return Response(found, media_type="application/json")
 
     async def _why(self, request: Request) -> Response:
-        path = one(request, "path")
-        return JSONResponse({"path": path, "causes": await self._pasts.why(_target(request), path)})
+        return JSONResponse(await self._pasts.why(_target(request), one(request, "path"), _number(request, "count")))
 
     # -- changes -----------------------------------------------------------------------------------------------------
 
@@ -341,6 +330,10 @@ def _number(request: Request, name: str) -> int:
     if not text.isascii() or not text.isdigit() or len(text) > 9:
         raise InvalidRequest(f"{name} must be a number, not {text!r}")
     return int(text)
+
+
+def _number_or_none(request: Request, name: str) -> int | None:
+    return _number(request, name) if one(request, name) else None
 
 
 async def _file(request: Request) -> Response:

@@ -9,8 +9,8 @@ import pytest
 from cluster.client import connect
 from cluster.errors import HandlerRefused, HistoryTrimmed, PermissionDenied
 from cluster.foundation.command_errors import Exit
-from cluster.ids import DocumentId, Principal
-from cluster.tools.dashboard.history_cache import CachedHistory
+from cluster.ids import Principal
+from cluster.tools.dashboard.past_states import PastStates
 from cluster.tools.rpc.consent import consenting
 from tests.cli.operated_node import operated_node
 from tests.cli.terminal import called
@@ -138,7 +138,7 @@ def test_a_past_view_needs_the_verdict_and_says_so(home, command):
 
 
 def test_the_dashboard_names_the_missing_verdicts(home):
-    past = CachedHistory(DocumentId("tickets", "t"), None, json.loads((home / "t.json").read_text()))
+    past = PastStates(json.loads((home / "t.json").read_text()))
     assert past.at(2, Principal.parse(CUSTOMER))["roles_unknown"] == ["is_staff"]
     assert "roles_unknown" not in past.at(2, None)
 

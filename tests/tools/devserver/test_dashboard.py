@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import re
 import time
 from types import SimpleNamespace
@@ -10,12 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import HistoryTrimmed, InvalidRequest
-from cluster.examples.chat import Room
-from cluster.ids import DocumentId, Principal
-from cluster.replay.timeline import at, end, shown
-from cluster.tools.dashboard import poller, search
-from cluster.tools.dashboard.history_cache import COMMANDS_MAX, CachedHistory, _open_history
+from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.poller import percentile
 from cluster.tools.dashboard.server import FILES, parts_of
 from cluster.tools.dashboard.shards import shards_page
@@ -26,7 +20,6 @@ from tests.cli.status.healthy_cluster import well
 from tests.tools.devserver.dashboard_serving import dashboard
 from tests.tools.devserver.projects import places_of
 
-ANN, EVE = Principal("ann", "acme"), Principal("eve", "acme")
 READING = {
     "GetStatus",
     "ListNodes",
@@ -129,15 +122,6 @@ async def test_only_queries_reach_the_cluster() -> None:
         assert {method for method, _ in nodes[0].admin_calls} <= READING
 
 
-def test_search_finds_text_in_values_and_keys_with_its_context() -> None:
-    value = {"a/b": [7, {"text": f"{'x' * 40} the Cellar"}], "cellar": 4711}
-    assert list(search.find_matches("cellar", value, "")) == [
-        {"path": "/a~1b/1/text", "around": f"…{'x' * 25} the Cellar"},
-        {"path": "/cellar", "around": "cellar"},
-    ]
-    assert list(search.find_matches("471", value, "")) == [{"path": "/cellar", "around": "4711"}]
-
-
 def test_a_percentile_is_the_longest_duration_of_its_share() -> None:
     calls = {1_000: 98, 5_000: 1, 80_000: 1, 90_000: 0}
     assert [percentile(calls, share) for share in (0.5, 0.98, 0.99, 1.0)] == [1.0, 1.0, 5.0, 80.0]
@@ -176,74 +160,6 @@ def test_shards_that_need_attention_come_first() -> None:
     assert shards_page(listed, status, "lags", 5)["found"] == 1
 
 
-# -- the past ------------------------------------------------------------------------------------------------------------
-
-
-@pytest.fixture(name="past")
-def past_of_a_room() -> CachedHistory:
-    room = Room.simulate(title="Lobby", by="ann@acme")
-    ann = room.visitor("ann@acme")
-    for word in ("one", "two", "three"):
-        ann.say(text=word)
-    exported = room.history()
-
-    async def nobody(method: str, **fields: Any) -> Any:
-        raise AssertionError(method)
-
-    return CachedHistory(DocumentId.parse(exported["document"]), nobody, exported)
-
-
-@pytest.mark.parametrize("order", [(1, 2, 3, 4), (4, 3, 2, 1), (4, 4, 1, 3)])
-def test_every_step_shows_the_document_as_it_was_then_in_whatever_order(past: CachedHistory, order: tuple[int, ...]) -> None:
-    for step in order:
-        for who in (None, ANN, EVE):
-            _, instance = at(past.exported, step)
-            assert past.at(step, who)["value"] == shown(instance, who)
-
-
-def test_a_step_names_what_it_has_changed(past: CachedHistory) -> None:
-    (changed,) = past.at(3, ANN)["changed"]
-    assert re.fullmatch(r"/messages/\w+", changed)
-    assert past.at(3, EVE)["changed"] == [], "who is no member sees no messages"
-
-
-def test_later_commands_are_replayed_from_the_current_position(past: CachedHistory) -> None:
-    later = past.commands.pop()
-    before = past.at(3, None)["value"]
-    past.commands.append(later)
-    assert len(past.at(4, None)["value"]["messages"]) == len(before["messages"]) + 1
-
-
-def test_a_value_has_its_causes_with_their_steps(past: CachedHistory) -> None:
-    (cause,) = past.why("/title")
-    assert (cause["step"], cause["sender"], cause["before"], cause["after"]) == (1, "ann@acme", None, '"Lobby"')
-
-
-def test_a_document_is_shown_after_all_its_commands_were_deleted(past: CachedHistory) -> None:
-    record = base64.b64encode(end(past.exported).record()).decode()
-    left = CachedHistory(past.target, past.ask, past.exported | {"commands": [], "whole": False, "record": record})
-    assert left.at(left.last, ANN) == {"step": 0, "value": past.at(past.last, ANN)["value"], "changed": []}
-    with pytest.raises(InvalidRequest):
-        past.at(0, ANN)
-
-
-async def test_a_long_history_lists_its_retained_commands() -> None:
-    last, earliest = COMMANDS_MAX + 1, COMMANDS_MAX - 2
-    position: Any = {"epoch": 1, "index": last}
-
-    async def node(method: str, *, from_index: int, limit: int, **_: Any) -> Any:
-        assert method == "ReadHistory"
-        if 0 < from_index < earliest:
-            raise HistoryTrimmed
-        first = from_index or earliest
-        places: list[Any] = [{"epoch": 1, "index": index} for index in range(first, min(last + 1, first + limit))]
-        commands = [admin_pb2.HistoryCommand(position=each, kind=admin_pb2.COMMAND_KIND_MESSAGE) for each in places]
-        return admin_pb2.ReadHistoryResponse(commands=commands, earliest_index=earliest, position=position, epochs=[1])
-
-    past = await _open_history(DocumentId("chat", "lobby"), {}, node, admin_pb2.InspectDocumentResponse(position=position))
-    assert [row["position"]["index"] for row in past.commands] == [*range(earliest, last + 1)]
-
-
 # -- who may ask ---------------------------------------------------------------------------------------------------------
 
 
@@ -264,7 +180,7 @@ async def test_pages_of_other_sites_get_nothing() -> None:
 async def test_in_a_secure_cluster_only_a_client_with_the_full_url_sees_anything() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.routes, key="sesame") as page:
-        for path in ("live", "shards?find=", "spaces", "documents?space=a&prefix=", "document?name=a/b&after=0"):
+        for path in ("live", "shards?find=", "spaces", "documents?space=a&prefix=", "document?name=a/b"):
             for headers in ({}, {"authorization": "Bearer sesam"}):
                 assert (await page.get(f"/api/{path}", **headers)).status == 401, path
         assert (await page.get("/api/spaces", authorization="Bearer sesame")).status == 503, "no node answers"
@@ -275,8 +191,8 @@ async def test_invalid_queries_are_rejected_with_their_cause() -> None:
     way = ClusterAccess(["127.0.0.1:9"], lambda who: {"principal": "olga@staff"})
     async with dashboard(lambda: way.routes) as page:
         for path, told in (
-            ("document?name=lobby&after=0", "space/key"),
-            ("document?name=chat/lobby&after=-1", "after must be a number"),
+            ("document?name=lobby", "space/key"),
+            ("commands?name=chat/lobby&last=-1", "last must be a number"),
             ("past?name=chat/lobby&step=1", "'as' must be given exactly once"),
             ("past?name=chat/lobby&step=1&as=ann", "ann"),
         ):
