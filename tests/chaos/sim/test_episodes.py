@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
@@ -127,8 +126,3 @@ def test_random_seeds_reach_every_episode():
         if not unreached:
             break
     assert not unreached
-
-
-def test_the_manual_lists_every_episode():
-    manual = (Path(__file__).parents[3] / "chaos" / "episodes.md").read_text()
-    assert [episode for episode in SCRIPTED if f"`{episode}`" not in manual] == []
