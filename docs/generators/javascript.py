@@ -26,7 +26,7 @@ This page describes the exports of the [npm package](frameworks.md#typescript-an
 entry point as `/-/moot.js`. The signatures omit generic types, which your editor shows. A `?` marks what is optional."""
 _ENTRY_POINTS: Final = {
     "moot-client": "The client, for [web pages](browser.md) and [Node.js](clients.md#nodejs)",
-    "moot-client/react": "A React hook for [countdowns](browser.md#countdowns)",
+    "moot-client/react": "The hooks for [React](frameworks.md#react-and-svelte)",
     "moot-client/vite": "The plugin for [Vite](frameworks.md#typescript-and-vite)",
     "moot-client/backend": "[Feeds](queries.md) and [page tokens](backends.md#give-a-page-its-token), in Node.js",
     "moot-client/worker": "[Workers](asking.md#workers-in-typescript) that answer asks, in Node.js",

@@ -1,5 +1,6 @@
 // Shows the components of the manual, presses their button, and prints what they show. The address is that of the document's page.
 import { readFileSync, writeFileSync } from "node:fs";
+import { useAttempt, useNow } from "moot-client/react";
 import React from "react";
 import TestRenderer, { act } from "react-test-renderer";
 import { compile } from "svelte/compiler";
@@ -26,12 +27,30 @@ await act(async () => {
 const button = shown.root.findByType("button");
 const react = [button.children.join("")];
 await act(async () => {
-  button.props.onClick();
+  await Promise.all([button.props.onClick(), button.props.onClick()]); // a double click counts once
   await shows(1);
 });
 react.push(button.children.join(""));
+const status = shown.toJSON().children.at(-1);
 
-const { useNow } = await import("./hooks.js");
+// A refusal ends with its subject, even if it arrives later, and at the next attempt.
+let hook;
+const Action = ({ round }) => void (hook = useAttempt(round));
+const enter = (round) => act(async () => shown.update(React.createElement(Action, { round })));
+const refuse = () => Promise.reject(new Error("too late"));
+const attempts = [];
+const note = async (step) => attempts.push([await act(step), hook.problem]);
+await enter(1);
+await note(() => hook.attempt(refuse));
+await enter(2);
+await note(async () => hook.isPending);
+let release, late;
+await act(async () => void (late = hook.attempt(() => new Promise((resolve) => (release = resolve)).then(refuse))));
+await enter(3);
+await note(() => (release(), late));
+await act(() => hook.attempt(refuse));
+await note(() => hook.attempt(async () => {}));
+
 let time = 1;
 const Clock = () => String(useNow({ now: () => time }, 1));
 await act(async () => (shown = TestRenderer.create(React.createElement(Clock))));
@@ -43,4 +62,4 @@ await act(async () => shown.unmount());
 
 writeFileSync("svelte.js", compile(readFileSync("Clicks.svelte", "utf8"), { generate: "server" }).js.code);
 const { body } = render((await import("./svelte.js")).default);
-process.stdout.write(JSON.stringify({ react, clock, svelte: /<button[^>]*>(.*?)<\/button>/.exec(body)[1] }), () => process.exit());
+process.stdout.write(JSON.stringify({ react, status, attempts, clock, svelte: /<button[^>]*>(.*?)<\/button>/.exec(body)[1] }), () => process.exit());

@@ -28,7 +28,7 @@ async function transfer(work, { late = -1, partMs = 0 } = {}) {
   const beganMs = clock.time;
   const tick = () => seen.result || setTimeout(tick, 100); // `runUntil` needs a timer
   tick();
-  work({ client: { submit } }).then((result) => Object.assign(seen, { result, trips: (clock.time - beganMs) / 100 }));
+  work({ client: { submit, markUnsaved() {} } }).then((result) => Object.assign(seen, { result, trips: (clock.time - beganMs) / 100 }));
   await runUntil(() => seen.result);
   return seen;
 }

@@ -667,6 +667,37 @@ def test_every_reason_for_not_connecting_is_reported_once(fault: str, reason: st
     assert told["read"] == (reason if status == "refused" else "pending")
 
 
+def test_one_status_covers_all_unsaved_input_and_no_draft_is_lost() -> None:
+    """Each row has the status, and whether closing the page asks first. A draft adds its text and its stored copy."""
+    assert script_output("saved_status.mjs") == {
+        "a message before the connection": ["Connecting… (unsaved changes)", True],
+        "the connection": ["Saving…", True],
+        "its response": ["Saved", False],
+        "input in a form": ["Unsaved changes", True],
+        "a lost network": ["Offline (unsaved changes)", True],
+        "a message that is too large": ["Not saved: payload exceeds 1048576 bytes", True],
+        "an emptied form": ["Offline", False],
+        "a word from the node": ["Saved", False],
+        "typing": ["Saving…", True],
+        "a refused edit": ["Not saved: no", True, "a"],
+        "closing its editor": ["Saved", False],
+        "typing and closing": ["Saving…", True],
+        "a refusal after closing": ["Not saved: no", True],
+        "closing again": ["Saved", False],
+        "a draft": ["Saving…", True, "Tea ", "Tea "],
+        "a rename that came first": ["Saving…", True, "Tea ", "Tea "],
+        "the draft's response": ["Saved", False, "Tea ", None],
+        "a rename that came later": ["Unsaved changes", True, "Tea ", None],
+        "leaving the field": ["Unsaved changes", True, "Tea ", None],
+        "discarding the draft": ["Saved", False, "Cake", None],
+        "another draft": ["Saving…", True, "Jam", "Jam"],
+        "its refusal": ["Not saved: no", True, "Jam", "Jam"],
+        "the next page": ["Saving…", True, "Jam", "Jam"],
+        "its acceptance": ["Saved", False, "Jam", None],
+        "a rename without a draft": ["Saved", False, "Bread", None],
+    }
+
+
 def test_no_snapshot_changes_without_a_notification() -> None:
     """React relies on this to avoid endless render loops."""
     told = script_output("snapshots.mjs")

@@ -34,7 +34,7 @@ docs/authoring/typescript.md.
 """
 NODE: Final = ("node.js", "backend.js", "backend.d.ts", "grpc.js", "protobuf.js")
 PLUGIN: Final = ("vite.js", "vite.d.ts")
-HOOKS: Final = ("react.js", "react.d.ts")
+HOOKS: Final = ("react.js", "react.d.ts", "draft.js")
 DOCUMENT: Final = "document"
 """The package's subdirectory for the document library."""
 

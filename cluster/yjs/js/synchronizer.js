@@ -132,7 +132,7 @@ export class Synchronizer {
       console.error(`moot: cannot save the last edits to ${space}/${key}: ${error.message}`);
     }
     if (this.#replaced || (this.#left && (!this.#hasEdits || client.isOver))) this.#stop();
-    const isUnsaved = (this.#hasEdits || this.#queue.length > 0) && !(this.#isStopped && this.#left);
+    const isUnsaved = this.#hasEdits || this.#queue.length + this.#inFlight > 0; // the latter after a restore
     client.markUnsaved(this, isUnsaved && (this.state.error ?? "saving"));
     for (const each of this.#left ? new Set([this, ...this.#siblings]) : [this]) each.#changed();
   }

@@ -398,3 +398,22 @@ scenario("a version of Yjs that would lose formatting is rejected", (room) => {
     Y.Doc.prototype.transact = transact;
   }
 });
+
+scenario("the client's status includes edits that are held back or refused", async (room) => {
+  const remote = room.remote("ann"), ann = room.provider(remote), { client } = remote;
+  await until(() => ann.synced);
+  ann.disconnect();
+  type(ann, "held");
+  assert.deepEqual([client.saved, client.statusText], [false, "Unsaved changes"]);
+  ann.connect();
+  assert.deepEqual([client.saved, client.statusText], [false, "Saving…"]);
+  await until(() => client.saved);
+  assert.equal(textOf(await room.join("bob")), "held");
+
+  const reading = room.remote("rita"), rita = room.provider(reading);
+  await until(() => rita.synced);
+  assert.equal(reading.client.statusText, "Saved");
+  type(rita, "!");
+  await until(() => rita.error);
+  assert.deepEqual([reading.client.saved, reading.client.statusText], [false, `Not saved: ${rita.error.message}`]);
+});

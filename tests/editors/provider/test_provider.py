@@ -161,7 +161,7 @@ async def test_a_rich_text_editor_shares_text_and_cursors_and_backends_read_its_
 async def test_codemirror_shows_remote_cursors_and_keeps_offline_edits_across_a_reload(project, cluster, tmp_path):
     source = SAMPLES["codemirror.ts"] + "Object.assign(window, { editor, provider });"
     url = await deploy_page(project, cluster, tmp_path, source)
-    saved = "document.querySelector('output').value === 'Saved'"
+    saved = "provider.saved && document.querySelector('output').value === 'Saved'"
 
     async def enter(tab, text):
         await tab.run("editor.focus()")

@@ -95,10 +95,10 @@ export class TextEditing {
   close() {
     const leave = () => {
       this.document.texts.delete(this);
-      this.mark();
       this.leave();
     };
     this.listeners.clear();
+    if (this.error) this.document.client.markUnsaved(this, false); // a later refusal stays, because the user has not seen it
     if (this.local) this.settled().then(leave, leave);
     else leave();
   }
@@ -169,7 +169,7 @@ export class TextEditing {
   /** Tells the client about input that it cannot see. It counts the edit in flight itself, as a message. */
   mark() {
     const { document, local, error } = this;
-    const isUnsaved = document.texts.has(this) && local && (error ? !local.settled : local.waiting.length);
+    const isUnsaved = local && (error ? !local.settled : local.waiting.length);
     document.client.markUnsaved(this, isUnsaved && (error ?? "saving"));
   }
 

@@ -65,11 +65,15 @@ async function pipeline(count, roundTripMs, prepare, take) {
 export async function upload(document, file, { onProgress = () => {} } = {}) {
   const media_type = file.type || "application/octet-stream";
   if (file.size <= PART_BYTES) return { data: await base64(file), media_type };
+  const transfer = {}; // the same file may be uploaded twice at once
   for (let attempt = 1; ; attempt++) {
+    document.client.markUnsaved(transfer, "saving");
     try {
       return { ...(await bring(document, file, onProgress)), media_type };
     } catch (error) {
       if (error.reason !== "UPLOAD_LOST" || attempt === ATTEMPTS_MAX) throw error;
+    } finally {
+      document.client.markUnsaved(transfer, false);
     }
   }
 }

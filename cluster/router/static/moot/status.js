@@ -5,11 +5,11 @@ const DISCONNECTED = { connecting: "Connecting…", reconnecting: "Reconnecting�
 /** Returns `client.statusText`. */
 export function statusText({ status, saved, unsent, unsaved, error }) {
   const states = [...unsaved.values()];
-  const refusal = states.find((state) => state.message);
+  const failure = states.find((state) => state.message);
   if (status === "refused") return `Disconnected: ${error.message}`;
   if (status === "login" && error) return `Login failed: ${error.message}`;
+  if (failure) return `${failure.applied === "unknown" ? "May not be" : "Not"} saved: ${failure.message}`;
   if (status !== "connected") return DISCONNECTED[status] + (saved ? "" : " (unsaved changes)");
-  if (refusal) return `Not saved: ${refusal.message}`;
   if (unsent || states.includes("saving")) return "Saving…";
   return saved ? "Saved" : "Unsaved changes";
 }
