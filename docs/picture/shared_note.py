@@ -10,7 +10,7 @@ from typing import Final
 from docs.picture.screenshots import capture
 from tests.cli.project.npm import npm_in, vite_in
 from tests.cli.terminal import called
-from tests.editors.notes_page import CARET, EDITOR, STATUS, new_note, shared_link
+from tests.editors.notes_page import CARET, EDITOR, STATUS, new_note, shared_link, type_title
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
 WINDOW_WIDTH: Final = 480
@@ -49,7 +49,7 @@ async def share(url: str, folder: Path) -> None:
     """Have two guests type into one note, and capture their editors side by side."""
     async with browsing(url, folder / "owner", ready="true") as owner:
         await new_note(owner, NOTE)
-        await owner.run(f"box = document.querySelector('[aria-label=Title]'); box.focus(); box.value = '{TITLE}'; box.blur()")
+        await type_title(owner, TITLE)
         link = await shared_link(owner, "Share to edit")
         async with browsing(link, folder / "guest", ready=f"{EDITOR}.isEditable") as guest:
             await type_after(owner, 0, " today")

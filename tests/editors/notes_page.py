@@ -8,9 +8,11 @@ from tests.tools.devserver.browser import Tab
 EDITOR = "document.querySelector('.tiptap').editor"
 LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
 STATUS = "document.querySelector('[role=status]').textContent"
+TITLE = "document.querySelector('[aria-label=Title]')"
 REPLY = "document.querySelector('li.assistant').textContent"
 CARET = "document.querySelector('.collaboration-carets__label').textContent"
 COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
+LISTED = "document.querySelectorAll('nav > a').length"
 FINDS_NOTHING = "document.querySelector('nav').textContent.includes('No notes found')"
 IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
 
@@ -42,3 +44,9 @@ async def reload(tab: Tab) -> None:
     await tab.until(f"{STATUS} === 'Saved' && (window.isOld = true)")
     await tab.call("Page.reload")
     await tab.until(f"!window.isOld && {EDITOR}.isEditable")
+
+
+async def type_title(tab: Tab, text: str) -> None:
+    """Replace the title, and leave the cursor in it."""
+    await tab.until(f"({TITLE}.focus(), {TITLE}.select(), true)")
+    await tab.call("Input.insertText", text=text)

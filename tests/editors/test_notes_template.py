@@ -17,7 +17,7 @@ import pytest
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
 from tests.cli.project.npm import npm_in, vite_in
-from tests.cli.project.pages import click, wait_for_page
+from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, set_offline, use_phone, wait_for_page
 from tests.cli.terminal import called, environment, moot, until
 from tests.documents.typescript.project import needs_node
 from tests.editors.notes_page import (
@@ -27,13 +27,16 @@ from tests.editors.notes_page import (
     FINDS_NOTHING,
     IS_REPLYING,
     LINES,
+    LISTED,
     REPLY,
     STATUS,
+    TITLE,
     ask,
     new_note,
     reload,
     search,
     shared_link,
+    type_title,
 )
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 
@@ -243,6 +246,95 @@ async def test_offline_edits_outlive_their_tab_but_not_the_users_access(
         assert ann.complaints == []
 
 
+async def test_the_page_says_what_is_saved_and_loses_no_input(url: str, tmp_path: Path) -> None:
+    async with browsing(url, tmp_path / "ann", ready=f"{STATUS} === 'Saved'") as ann:
+        await double_click_new_note(ann)
+        link = await shared_link(ann, "Share to edit")
+        async with browsing(link, tmp_path / "ben", ready=f"{EDITOR}.isEditable") as ben:
+            await rename_and_reload(ann)
+            await rename_at_once(ann, ben)
+            await rename_offline_and_close(ann, ben, link.partition("#")[0])
+        await invite_guests(ann, link)
+        await list_many_notes_on_a_phone(ann)
+        assert ann.complaints == []
+
+
+async def double_click_new_note(tab: Tab) -> None:
+    """Both clicks come before the response. Then the second click of a slower user reaches the next page."""
+    button = "document.querySelector('nav button')"
+    await tab.run(f"{button}.click(); {button}.click()")
+    await tab.until(f"{EDITOR}.isEditable && {LISTED} > 0")
+    await tab.run(f"{button}.dispatchEvent(new MouseEvent('click', {{ bubbles: true, detail: 2 }}))")
+    await reload(tab)
+    assert await tab.until(LISTED) == 1
+
+
+async def rename_and_reload(tab: Tab) -> None:
+    await type_title(tab, "x" * 101)
+    await tab.until(f"{STATUS} === 'Not saved: A title can have at most 100 characters.'")
+    assert await tab.run(f"[{TITLE}.value, {ASKS_BEFORE_CLOSING}]") == ["x" * 101, True]
+    await type_title(tab, "Tea and ")
+    await tab.until(f"!({ASKS_BEFORE_CLOSING})")
+    await reload(tab)
+    assert await tab.run(f"{TITLE}.value") == "Tea and "
+
+
+async def rename_at_once(ann: Tab, ben: Tab) -> None:
+    await type_title(ann, "Picnic")
+    await ben.until(f"{TITLE}.value === 'Picnic'")
+    await type_title(ben, "Dinner")
+    await ann.until(f"{STATUS} === 'Unsaved changes' && document.querySelector('.choice').textContent.includes('Dinner')")
+    assert await ann.run(f"{TITLE}.value") == "Picnic"
+    await click(ann, "Save mine")
+    await click(ben, "Discard mine")
+    for tab in (ann, ben):
+        await tab.until(f"{STATUS} === 'Saved' && {TITLE}.value === 'Picnic'")
+
+
+async def rename_offline_and_close(ann: Tab, closed: Tab, address: str) -> None:
+    await set_offline(closed, True)
+    await type_title(closed, "Breakfast")
+    await closed.until(f"{STATUS} === 'Offline (unsaved changes)' && {ASKS_BEFORE_CLOSING}")
+    ben = await closed.another("about:blank")
+    await closed.call("Target.closeTarget", targetId=(await closed.call("Target.getTargetInfo"))["targetInfo"]["targetId"])
+    await ann.run(f"{TITLE}.blur()")
+    assert await ann.run(f"{TITLE}.value") == "Picnic"
+    await ben.call("Page.navigate", url=address)
+    await ann.until(f"{TITLE}.value === 'Breakfast'")
+
+
+async def invite_guests(tab: Tab, link: str) -> None:
+    """There are more of them than pairs of a color and an animal."""
+    await tab.run(f"""(async () => {{
+      const {{ connect }} = await import("/-/moot.js");
+      for (let number = 0; number < 70; number++) {{
+        const guest = connect({{ token: () => `guest:${{String(number).padStart(64, "a")}}` }});
+        await guest.document(`my_notes${{location.pathname}}`).send("join", {{ code: "{urlsplit(link).fragment}" }});
+        guest.close();
+      }}
+    }})()""")
+    await tab.until("document.querySelectorAll('details p').length === 71")
+    names = await tab.run("[...document.querySelectorAll('details p')].map((row) => row.textContent.split(',')[0])")
+    assert len(set(names)) == 71
+
+
+async def list_many_notes_on_a_phone(tab: Tab) -> None:
+    await tab.run("""import("/-/moot.js").then(({ connect }) => {
+      const client = connect({ guest: true });
+      const create = (_, key) => client.document(`my_notes/${key}`).create({ links: { editor: "e", reader: "r" } });
+      return Promise.all(Array.from({ length: 108 }, create));
+    })""")
+    await use_phone(tab)
+    assert await tab.run("document.querySelector('.tiptap').getBoundingClientRect().top < innerHeight")
+    await type_title(tab, "W" * 100)
+    await tab.until(f"{TITLE}.scrollHeight <= {TITLE}.clientHeight + 5 && {FITS_THE_SCREEN}")
+    await tab.until(f"!({ASKS_BEFORE_CLOSING})")
+    await tab.run("document.querySelector('h1 a').click()")
+    await tab.until("location.pathname === '/'")
+    await click(tab, "More notes")
+    await tab.until(f"{LISTED} === 109 && document.querySelector('nav').checkVisibility() && {FITS_THE_SCREEN}")
+
+
 @pytest.fixture
 def dev_url(project: Path) -> Iterator[str]:
     """The address of the project in `npm run dev`."""
@@ -257,11 +349,9 @@ async def test_a_reader_follows_a_note_and_the_stand_in_during_development(dev_u
         async with browsing(reading.partition("#")[0], tmp_path / "ben", ready="true") as ben:
             await ben.until("document.querySelector('.notice').textContent.includes('Ask for a link')")
             await ben.call("Page.navigate", url=reading)
-            await ben.until(f"{LINES} === 'Bring tea' && {STATUS} === 'Read only' && !{EDITOR}.isEditable")
+            await ben.until(f"{LINES} === 'Bring tea' && {TITLE}.readOnly && !{EDITOR}.isEditable")
 
-            await ann.run(
-                "title = document.querySelector('[aria-label=Title]'); title.focus(); title.value = 'Picnic'; title.blur()"
-            )
+            await type_title(ann, "Picnic")
             await ben.until("document.querySelector('nav [aria-current=page]').textContent.includes('Picnic')")
             await ask(ann, "What is this?")
             await ben.until(f"{REPLY}.includes('2 words, and begins with “Bring tea”')")

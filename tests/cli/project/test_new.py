@@ -152,7 +152,7 @@ async def click_in_two_windows(project: Path, folder: Path) -> None:
                 await page.until(asked)
                 await page.run(f"window.prompt = () => '{name}'")
                 await page.run("document.querySelector('#login').click()")
-                await page.until(f"{shown} === '0' && document.querySelector('small').textContent === 'connected'")
+                await page.until(f"{shown} === '0' && document.querySelector('small').textContent === 'Saved'")
             await ann.run("document.querySelector('#add').click()")
             await ben.until(f"{shown} === '1'")
             assert ann.complaints + ben.complaints == []

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from cluster.tools.projects.scaffold import Template, project_files
+from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, set_offline, use_phone
+from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
 from tests.tools.devserver.live_pages import COUNT, NOTES, address, clicks
@@ -31,6 +36,7 @@ STARS = """(async () => {
   return { wrong, stars: notes.view.stars, refused: name };
 })()"""
 VISITORS = ROOT / "cluster" / "examples" / "visitors"
+STATUS = "document.querySelector('[role=status]').textContent"
 MARKET = ROOT / "cluster" / "examples" / "market.py"
 PAGE = """
     @read.http("/")
@@ -77,10 +83,19 @@ async def _click(server: Page, ann: Tab, ben: Tab) -> None:
         await tab.until(f"{COUNT} === '0'")
 
 
+async def _submit_twice(tab: Tab, selector: str, text: str) -> None:
+    """Enter the value of the expression `text` into a field, which becomes the page's `box`, and double-click to submit it."""
+    await tab.run(f"box = document.querySelector('{selector}'); box.value = {text}; box.dispatchEvent(new Event('input'))")
+    await tab.run("box.form.requestSubmit(); box.form.requestSubmit()")
+
+
 async def _sign(ann: Tab, ben: Tab) -> None:
     for tab in (ann, ben):
         await tab.until("document.querySelector('#count')")
-    await ann.run("document.querySelector('textarea').value = '<tea>'; document.querySelector('form').requestSubmit()")
+    await _submit_twice(ann, "textarea", "' '")
+    await ann.until(f"{STATUS}.startsWith('Not saved: ') && box.value === ' '")
+    await _submit_twice(ann, "textarea", "'<tea>'")
+    await ann.until(f"{STATUS} === 'Saved' && box.value === ''")
     assert await ben.until("document.querySelector('#entries li p')?.textContent") == "<tea>"
     sign = "fetch('sign', { method: 'POST', body: new URLSearchParams({ text: 'x' }) })"
     await ben.run(f"Promise.all(Array.from({{ length: 50 }}, () => {sign}))")
@@ -165,12 +180,54 @@ async def _write_together(ann: Tab, ben: Tab) -> None:
         "bytes",
     ]
     # what is refused is not typed on
-    bind = "import('/-/moot.js').then(({ bindText }) => bindText(area, notes.text('body', { channel: 'ring' })))"
+    bind = "import('/-/moot.js').then(({ bindText }) => bindText(area, (bad = notes.text('body', { channel: 'ring' }))))"
     await ann.run(f"{bind}.then(() => area.setRangeText('?') ?? area.dispatchEvent(new Event('input')))")
-    await ann.until("area.readOnly")
+    await ann.until(f"area.readOnly && {ASKS_BEFORE_CLOSING}")
+    await ann.run("bad.close()")
 
     await ann.call("Page.close")
     await ben.until("Object.keys(notes.view.cursors).length === 0")
+
+
+def _web_template(folder: Path) -> Path:
+    """The package of `moot new --template web`. Its page is only stripped of its types, because Vite is costly to install."""
+    packages.install()
+    files = project_files("shopping", Template.WEB)
+    static = folder / "shopping" / "static"
+    static.mkdir(parents=True)
+    (static.parent / "__init__.py").write_bytes(files["shopping/__init__.py"])
+    (static / "index.html").write_bytes(files["web/index.html"].replace(b'"./', b'"static/').replace(b"main.ts", b"main.js"))
+    (static / "style.css").write_bytes(files["web/style.css"])
+    strip = "console.log(require('typescript').transpile(fs.readFileSync(0, 'utf8'), { target: 'esnext' }))"
+    script = subprocess.check_output(["node", "--eval", strip], input=files["web/main.ts"], cwd=packages.MODULES, timeout=60)
+    (static / "main.js").write_bytes(script.replace(b"moot-client", b"/-/moot.js"))
+    return static.parent
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test compiles a page")
+async def test_the_web_template_keeps_an_item_until_the_document_has_it(tmp_path: Path) -> None:
+    items = "[...document.querySelectorAll('li')].map((item) => item.textContent).join()"
+    async with (
+        serving(await asyncio.to_thread(_web_template, tmp_path)) as server,
+        browsing(address(server, "").partition("?")[0], tmp_path, ready=f"{STATUS} === 'Login needed'") as ann,
+    ):
+        assert await ann.run("document.querySelector('input').disabled")
+        await ann.run("window.prompt = () => 'ann'")
+        await click(ann, "Log in")
+        await ann.until(f"{STATUS} === 'Saved' && !document.querySelector('input').disabled")
+
+        await _submit_twice(ann, "input", "'x'.repeat(1_200_000)")
+        await ann.until(f"{STATUS}.startsWith('Not saved: payload exceeds') && box.value.length === 1_200_000")
+
+        await set_offline(ann, True)
+        await _submit_twice(ann, "input", "'t'.repeat(300)")
+        await ann.until(f"{STATUS} === 'Offline (unsaved changes)' && box.value.length === 300 && {ASKS_BEFORE_CLOSING}")
+        await set_offline(ann, False)
+        await ann.until(f"{STATUS} === 'Saved' && box.value === '' && {items}")
+
+        await use_phone(ann)
+        assert await ann.run(f"[{items}, {FITS_THE_SCREEN}, {ASKS_BEFORE_CLOSING}]") == ["t" * 300, True, False]
+        assert ann.complaints == []
 
 
 async def test_a_page_follows_an_index(tmp_path: Path) -> None:

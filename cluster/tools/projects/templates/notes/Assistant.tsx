@@ -13,7 +13,7 @@ export default function Assistant({ note, editable }: { note: NoteDocument; edit
         <ol>
           {messages.map(({ id, role, parts, metadata }) => (
             <li key={id} className={role}>
-              {role === "user" && metadata && <small>{personOf(metadata.author).name}</small>}
+              {role === "user" && metadata && <small>{personOf(note, metadata.author).name}</small>}
               {parts.map((part) => part.type === "text" && part.text)}
             </li>
           ))}

@@ -5,8 +5,6 @@ import { type ChainedCommands, EditorContent, useEditor, useEditorState } from "
 import StarterKit from "@tiptap/starter-kit";
 import type { MootProvider } from "moot-client/yjs";
 
-import { client, personOf } from "./client";
-
 const FORMATS: { name: string; label: string; toggle: (chain: ChainedCommands) => ChainedCommands }[] = [
   { name: "bold", label: "Bold", toggle: (chain) => chain.toggleBold() },
   { name: "italic", label: "Italic", toggle: (chain) => chain.toggleItalic() },
@@ -15,7 +13,7 @@ const FORMATS: { name: string; label: string; toggle: (chain: ChainedCommands) =
   { name: "blockquote", label: "Quote", toggle: (chain) => chain.toggleBlockquote() },
 ];
 
-export function Editor({ provider, editable }: { provider: MootProvider; editable: boolean }) {
+export function Editor({ provider, user, editable }: { provider: MootProvider; user: { name: string; color: string }; editable: boolean }) {
   const editor = useEditor(
     {
       editable,
@@ -24,7 +22,7 @@ export function Editor({ provider, editable }: { provider: MootProvider; editabl
         // Collaboration has its own undo. With trailingNode, every viewer would append a paragraph.
         StarterKit.configure({ undoRedo: false, trailingNode: false }),
         Collaboration.configure({ document: provider.doc }),
-        CollaborationCaret.configure({ provider, user: personOf(client.principal) }),
+        CollaborationCaret.configure({ provider, user }),
         Placeholder.configure({ placeholder: "Start writing…" }),
       ],
     },

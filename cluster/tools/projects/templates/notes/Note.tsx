@@ -1,8 +1,10 @@
+import { useAttempt, useDocument, useDraft, useStatus } from "moot-client/react";
 import type { MootProvider } from "moot-client/yjs";
 import { lazy, Suspense, useEffect, useState, useSyncExternalStore } from "react";
 
-import { client, newLinks, type NoteDocument, personOf, useAttempt } from "./client";
+import { client, newLinks, type NoteDocument, personOf } from "./client";
 import { Editor } from "./Editor";
+import { copyName } from "./storage";
 
 const Assistant = lazy(() => import("./Assistant")); // the AI SDK is large, and the editor need not wait for it
 
@@ -14,10 +16,11 @@ async function join(note: NoteDocument) {
 }
 
 export function Note({ note, provider }: { note: NoteDocument; provider: MootProvider }) {
-  const view = useSyncExternalStore(note.subscribe, () => note.view);
-  const error = useSyncExternalStore(note.subscribe, () => note.error);
-  const { attempt, problem } = useAttempt();
-  useEffect(() => void attempt(join(note)), [note]);
+  const { view, error } = useDocument(note);
+  const { saved } = useStatus(client); // while changes are unsaved, the status line has the provider's error
+  const syncError = useSyncExternalStore((listener) => provider.on("error", listener), () => provider.error);
+  const { attempt, problem, isPending } = useAttempt();
+  useEffect(() => void attempt(() => join(note)), [note]);
 
   if (error) {
     const isMissing = error.reason === "UNKNOWN_DOCUMENT" || error.reason === "DOCUMENT_DELETED";
@@ -28,41 +31,35 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
   if (!role) return <p className="notice">{problem || (!location.hash && "Ask for a link to this note.")}</p>;
 
   const editable = role !== "reader";
-  const remove = () => confirm("Delete this note for everyone?") && attempt(note.delete().then(() => location.assign("/")));
   const others = Object.entries(view.members ?? {}).filter(([member]) => member !== client.principal);
+  const remove = () =>
+    confirm(`Delete “${view.title || "Untitled"}” for everyone?`) && attempt(() => note.delete().then(() => location.assign("/")));
   const revoke = (member: string) =>
-    confirm(`Remove ${personOf(member).name}? The links that you have shared will stop working.`) &&
-    attempt(note.send("revoke", { member, links: newLinks() }));
+    confirm(`Remove ${personOf(note, member).name}? The links that you have shared will stop working.`) &&
+    attempt(() => note.send("revoke", { member, links: newLinks() }));
   return (
     <>
       <main>
         <header>
-          <SaveStatus provider={provider} />
+          <small>You are {personOf(note, client.principal).name}, {role}</small>
           {view.links && <ShareButton label="Share to edit" code={view.links.editor} />}
           {view.links && <ShareButton label="Share to read" code={view.links.reader} />}
-          {role === "owner" && <button onClick={remove}>Delete</button>}
+          {role === "owner" && <button disabled={isPending} onClick={remove}>Delete note</button>}
         </header>
+        <p role="alert">{problem || (saved && syncError?.message)}</p>
         {role === "owner" && others.length > 0 && (
           <details>
             <summary>Shared with {others.length}</summary>
-            {others.map(([member, role]) => (
-              <p key={member}>{personOf(member).name}, {role} <button onClick={() => revoke(member)}>Remove</button></p>
+            {others.map(([member, access]) => (
+              <p key={member}>
+                {personOf(note, member).name}, {access} <button disabled={isPending} onClick={() => revoke(member)}>Remove</button>
+              </p>
             ))}
           </details>
         )}
-        <p role="alert">{problem}</p>
         {view.partly_indexed && <small>This note is so long that search covers only its beginning.</small>}
-        <input
-          key={view.title}
-          aria-label="Title"
-          placeholder="Untitled"
-          defaultValue={view.title}
-          maxLength={100}
-          readOnly={!editable}
-          onKeyDown={({ key, currentTarget }) => key === "Enter" && currentTarget.blur()}
-          onBlur={({ target }) => target.value !== view.title && attempt(note.send("rename", { title: target.value }))}
-        />
-        <Editor provider={provider} editable={editable} />
+        <Title note={note} editable={editable} />
+        <Editor provider={provider} user={personOf(note, client.principal)} editable={editable} />
       </main>
       <Suspense fallback={<aside />}>
         <Assistant note={note} editable={editable} />
@@ -71,17 +68,29 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
   );
 }
 
-function SaveStatus({ provider }: { provider: MootProvider }) {
-  const isOffline = useSyncExternalStore(client.subscribe, () => client.status === "offline");
-  const text = useSyncExternalStore(
-    (listener) => provider.on("change", listener),
-    () => provider.error?.message ?? (provider.readOnly ? "Read only" : provider.saved ? "Saved" : "Saving…"),
+function Title({ note, editable }: { note: NoteDocument; editable: boolean }) {
+  const title = useDraft(note, { field: "title", channel: "rename", storageKey: copyName(note) });
+  return (
+    <>
+      <textarea
+        {...title.input}
+        aria-label="Title"
+        placeholder="Untitled"
+        readOnly={!editable}
+        onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
+      />
+      {title.differs && (
+        <p className="choice">
+          The saved title is “{title.stored}”. <button onClick={title.save}>Save mine</button> <button onClick={title.discard}>Discard mine</button>
+        </p>
+      )}
+    </>
   );
-  return <span role="status">{isOffline ? "Offline" : text}</span>;
 }
 
 function ShareButton({ label, code }: { label: string; code: string }) {
-  const [isCopied, setCopied] = useState(false);
-  const copy = () => navigator.clipboard.writeText(`${location.origin}${location.pathname}#${code}`).then(() => setCopied(true));
-  return <button onClick={copy} onBlur={() => setCopied(false)}>{isCopied ? "Link copied" : label}</button>;
+  const [copied, setCopied] = useState("");
+  const link = `${location.origin}${location.pathname}#${code}`;
+  const copy = () => navigator.clipboard.writeText(link).then(() => setCopied(link), () => prompt("Copy this link", link));
+  return <button onClick={copy} onBlur={() => setCopied("")}>{copied === link ? "Link copied" : label}</button>;
 }

@@ -1,9 +1,10 @@
+import { useStatus } from "moot-client/react";
 import { MootProvider } from "moot-client/yjs";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { Doc } from "yjs";
 
-import { noteOf } from "./client";
+import { client, noteOf } from "./client";
 import { Library } from "./Library";
 import { Note } from "./Note";
 import { deleteCopiesOfOthers, keepCopy } from "./storage";
@@ -16,8 +17,14 @@ if (provider) keepCopy(note, provider.doc);
 deleteCopiesOfOthers();
 addEventListener("hashchange", () => location.reload());
 
+const Status = () => <span role="status">{useStatus(client).text}</span>;
+
 createRoot(document.querySelector("#app")!).render(
   <StrictMode>
+    <header>
+      <h1><a href="/">{key ? "‹ All notes" : "Notes"}</a></h1>
+      <Status />
+    </header>
     <Library current={key} />
     {provider ? <Note note={note} provider={provider} /> : <p className="notice">Create a note, and share its link to write together.</p>}
   </StrictMode>,
