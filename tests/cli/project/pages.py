@@ -31,7 +31,7 @@ async def click(tab: Tab, label: str) -> None:
 
 
 async def set_offline(tab: Tab, is_offline: bool) -> None:
-    """Cut or restore the network of one tab. The emulation spares open WebSockets, so those close when the page next uses them."""
+    """Cut or restore the network of one tab. The emulation spares open WebSockets, so they close at their next use."""
     await tab.run("""{
       const send = (window.realSend ??= WebSocket.prototype.send);
       WebSocket.prototype.send = function (data) { navigator.onLine ? send.call(this, data) : this.close(); };
