@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterable, Callable
+from datetime import timedelta
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from cluster.ai.chat_document import MESSAGE_BYTES_MAX, TOO_LONG
-from cluster.ai.chunks import Chunk, compact, decode, encode
+from cluster.ai.chunks import Chunk, compact, encode
 from cluster.ai.messages import UIMessage, conversation, message_of
+from cluster.ai.model_output import HIDDEN_ERROR, SILENCE, SILENT, ModelOutput, is_running
+from cluster.ai.parts import Part
 from cluster.workers.function_loop import run_in_pool, run_on
 
 if TYPE_CHECKING:
@@ -27,57 +29,46 @@ PREVIEW_BYTES_MAX: Final = 192 * 1024
 SAVING_BATCH_S: Final = 0.5
 HEARTBEAT_S: Final = 1.0
 """The interval at which the lease is renewed while the model is silent. It also bounds the delay of a stop."""
-HIDDEN_ERROR: Final = "An error occurred."
-"""What viewers see of an exception, whose message may hold secrets."""
+
+Generate: TypeAlias = Callable[[list[UIMessage]], AsyncIterable[str | Chunk]]
 
 
-async def reply(ask: Ask, generate: Callable[[list[UIMessage]], AsyncIterable[str | Chunk]]) -> bool:
+async def reply(ask: Ask, generate: Generate, *, silence: timedelta = SILENCE) -> bool:
     """Write the reply that a chat document has asked for. Returns whether this call completed it.
 
     generate: receives the conversation, and yields text or UI message chunks. It is not called if another worker is writing the
     reply, and is cancelled if a user stops the reply. A chunk of the type `error` fails the reply with its `errorText`, and
-    one of the type `abort` stops it. An exception fails the reply with a generic message, and propagates.
+    one of the type `abort` stops it. An exception fails the reply with a generic message, and propagates. The reply also fails
+    if the last `finish` chunk has the `finishReason` `length`, `content-filter`, `error` or `other`.
+    silence: the reply fails if `generate` yields nothing for this long, unless a tool call is waiting for its result.
     """
+    if silence <= timedelta():
+        raise ValueError("`silence` must be positive")
     loop = asyncio.get_running_loop()
-    return await run_in_pool(ask, lambda client: _write(client.document(*ask.document), generate, loop))
+    return await run_in_pool(ask, lambda client: _write(client.document(*ask.document), generate, loop, silence))
 
 
-async def _write(
-    document: Document, generate: Callable[[list[UIMessage]], AsyncIterable[str | Chunk]], model_loop: asyncio.AbstractEventLoop
-) -> bool:
+async def _write(document: Document, generate: Generate, model_loop: asyncio.AbstractEventLoop, silence: timedelta) -> bool:
     """Claim a reply and write it. Only `generate` runs on `model_loop`, which it may block."""
-    loop = asyncio.get_running_loop()
     attempt = (await document.send("claim_reply")).value
     if not attempt:
         return False
     row: dict[str, Any] = {}
-    waiting: list[Chunk] = []
     stored: list[Chunk] = []
-    arrived = asyncio.Event()
+    output = ModelOutput(silence)
 
     async def send(channel: str, **parameters: Any) -> bool:
         return bool((await document.send(channel, {"attempt": attempt, **parameters})).value)
-
-    def receive(line: str) -> None:
-        waiting.extend(decode(line))
-        arrived.set()
-
-    async def collect(messages: list[UIMessage]) -> str | None:
-        """Collect the model's output. Returns the error with which it ended early, which is empty if it was aborted."""
-        async for chunk in _chunks(generate(messages)):
-            if chunk["type"] in ("error", "abort"):
-                return str(chunk.get("errorText") or HIDDEN_ERROR) if chunk["type"] == "error" else ""
-            loop.call_soon_threadsafe(receive, encode([chunk]))  # the generator may change its objects later
-            await asyncio.sleep(0)  # otherwise a generator that never awaits could not be stopped
-        return None
 
     async def produce() -> str | None:
         try:
             view = (await document.read()).value
             row.update(view["messages"][view["reply"]])
-            return await run_on(model_loop, partial(collect, conversation(view)))
+            messages = conversation(view)
+            output.expect_chunk()
+            return await run_on(model_loop, partial(output.collect, partial(generate, messages)))
         finally:
-            arrived.set()
+            output.arrived.set()
 
     async def abandon(error: str | None = None) -> bool:
         """End the reply early, unless the document has done so, and replace the batches that it kept with their stored form."""
@@ -92,14 +83,12 @@ async def _write(
         skipped: list[Chunk] = []
         sent_bytes = 0
         stored_bytes = 0
-        while waiting or not producer.done():
-            if not waiting:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(HEARTBEAT_S):
-                        await arrived.wait()
-            arrived.clear()
+        while output.waiting or not producer.done():
+            if output.take_timeout() and not any(map(is_running, _parts(row, stored))):
+                return await abandon(SILENT)
+            await output.wait(HEARTBEAT_S)
 
-            batch = _take_batch(waiting)
+            batch = _take_batch(output.waiting)
             shown = batch
             longer = _stored_form(stored + batch)
             if is_saving := sent_bytes > PREVIEW_BYTES_MAX:
@@ -121,16 +110,20 @@ async def _write(
             return await abandon()
         if (error := producer.result()) is not None:
             return await abandon(error)
-        compacted = encode(stored)
-        parts = message_of(row | {"content": row["content"] + compacted}, is_strict=True)["parts"]
-        approvals = [part["approval"]["id"] for part in parts if part.get("state") == "approval-requested"]
-        return await send("finish_reply", compacted=compacted, approvals=approvals)
+        approvals = [part["approval"]["id"] for part in _parts(row, stored) if part.get("state") == "approval-requested"]
+        return await send("finish_reply", compacted=encode(stored), approvals=approvals)
     except Exception:
         await abandon(HIDDEN_ERROR)
         raise
     finally:
         producer.cancel()
         await asyncio.gather(producer, return_exceptions=True)
+
+
+def _parts(row: dict[str, Any], stored: list[Chunk]) -> list[Part]:
+    """Return the parts of a reply that these chunks continue. Raises `ValueError` if one is invalid."""
+    parts: list[Part] = message_of(row | {"content": row["content"] + encode(stored)}, is_strict=True)["parts"]
+    return parts
 
 
 def _bytes(chunks: list[Chunk]) -> int:
@@ -157,29 +150,3 @@ def _take_batch(waiting: list[Chunk]) -> list[Chunk]:
     count = next((max(index, 1) for index, size in enumerate(sizes) if size > BATCH_BYTES_MAX), len(chunks))
     waiting[:] = chunks[count:]
     return chunks[:count]
-
-
-async def _chunks(output: AsyncIterable[str | Chunk]) -> AsyncIterator[Chunk]:
-    """Yield a model's output as chunks. Each run of strings is one text part, and the first new part begins a step."""
-    runs = 0
-    text_id = ""
-    has_step = False
-    async for item in output:
-        kind = "text-delta" if isinstance(item, str) else item["type"]
-        if not has_step and kind.startswith(("text-", "reasoning-", "tool-input-")):
-            yield {"type": "start-step"}
-            has_step = True
-        has_step |= kind == "start-step"
-        if isinstance(item, str):
-            if not text_id:
-                runs += 1
-                text_id = f"moot-text-{runs}"
-                yield {"type": "text-start", "id": text_id}
-            yield {"type": "text-delta", "id": text_id, "delta": item}
-            continue
-        if text_id:
-            yield {"type": "text-end", "id": text_id}
-            text_id = ""
-        yield item
-    if text_id:
-        yield {"type": "text-end", "id": text_id}

@@ -11,6 +11,7 @@ import pytest
 from cluster import ai
 from cluster.ai.chunks import compact, encode
 from cluster.ai.messages import conversation, message_of
+from cluster.ai.model_output import SILENT
 from cluster.workers import worker
 
 pytestmark = pytest.mark.slow
@@ -27,10 +28,10 @@ def chat(simulate):
     return simulate(Path(__file__).with_name("chats.py"), by="ann@acme")
 
 
-def serve(chat, generate):
+def serve(chat, generate, **options):
     @worker("assistant@service")
     async def assistant(request: str, ask) -> bool:
-        return await ai.reply(ask, generate)
+        return await ai.reply(ask, generate, **options)
 
     chat.workers(assistant)
     return chat.visitor("ann@acme")
@@ -66,14 +67,52 @@ def test_a_reply_streams_in_batches_and_is_stored_compactly(chat):
     assert chat.replay().equal
 
 
-def test_a_silent_model_keeps_the_lease(chat):
+def test_a_slow_model_keeps_the_lease_and_is_not_cut_off(chat):
     async def generate(messages):
-        await asyncio.sleep(25)
-        yield "at last"
+        for text in ("", "at last"):
+            await asyncio.sleep(35)
+            yield text
 
     ann = serve(chat, generate)
     ann.say(id="1", text="think")
     assert (last(ann), ann.view()["reply_attempt"]) == (("done", "", "at last"), 1)
+
+
+def test_a_model_that_never_answers_is_cancelled_after_a_minute(chat):
+    waits = []
+
+    async def generate(messages):
+        began = asyncio.get_running_loop().time()
+        try:
+            yield await asyncio.sleep(200, "too late")
+        finally:
+            waits.append(asyncio.get_running_loop().time() - began)
+
+    ann = serve(chat, generate)
+    reply = ann.say(id="1", text="go")["id"]
+    assert ann.view()["messages"][reply]["error"] == SILENT
+    assert waits == [pytest.approx(61, abs=1)]
+
+
+@pytest.mark.parametrize("is_approved", [False, True], ids=["no approval needed", "approved"])
+def test_only_silence_outside_a_tool_call_fails_a_reply(chat, is_approved):
+    async def generate(messages):
+        if messages[-1]["role"] == "user":
+            yield REQUEST[0]
+            if is_approved:
+                yield REQUEST[1]
+                return
+        for preliminary in (True, False):
+            await asyncio.sleep(5)
+            yield {"type": "tool-output-available", "toolCallId": "call", "output": 1, "preliminary": preliminary}
+        yield "paid"
+        await asyncio.sleep(5)
+
+    ann = serve(chat, generate, silence=timedelta(seconds=2))
+    ann.say(id="1", text="pay")
+    if is_approved:
+        ann.decide(approval="approval", approved=True, attempt=1)
+    assert last(ann) == ("failed", SILENT, "paid")
 
 
 def test_a_stop_cancels_the_model_and_keeps_the_partial_reply(chat):
@@ -264,12 +303,18 @@ def test_the_examples_of_the_manual_work_together(simulate, tmp_path):
     page = (Path(__file__).parents[2] / "docs" / "authoring" / "ai-chat.md").read_text()
     document, workers, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
 
-    async def stream(prompt):
-        yield prompt[-1]["content"].upper()
+    class Stream:
+        finish_reason = "stop"
+
+        def __init__(self, prompt):
+            self.prompt = prompt
+
+        async def __aiter__(self):
+            yield self.prompt[-1]["content"].upper()
 
     (tmp_path / "chats.py").write_text(document)
     chat = simulate(tmp_path / "chats.py", by="ann@acme", guests=["bob@acme"])
-    names = {"__name__": __name__, "model": SimpleNamespace(stream=stream)}
+    names = {"__name__": __name__, "model": SimpleNamespace(stream=Stream)}
     exec(workers, names)
     chat.workers(names["assistant"])
     chat.visitor("bob@acme").say(id="1", text="hello")

@@ -50,6 +50,24 @@ async def test_a_reply_fails_as_soon_as_its_stored_form_exceeds_the_limit(monkey
     assert chat.last == (*ending, encode(chunks[:kept]))
 
 
+@pytest.mark.parametrize(
+    ("reason", "ending"),
+    [
+        ("stop", ("done", "")),
+        ("eos", ("done", "")),
+        ("length", ("failed", "The reply reached the model's length limit.")),
+        ("content-filter", ("failed", "The model's content filter ended the reply.")),
+        ("error", ("failed", "The model's reply ended early.")),
+        ("other", ("failed", "The model's reply ended early.")),
+    ],
+)
+async def test_the_finish_reason_decides_whether_a_reply_is_complete(reason, ending):
+    chat = PlainChat()
+    chunks = [note("a"), {"type": "finish", "finishReason": reason}]
+    await write(chat, *chunks)
+    assert chat.last == (*ending, encode(chunks))
+
+
 async def test_a_model_that_never_awaits_can_be_stopped():
     chat = PlainChat()
     yielded = []

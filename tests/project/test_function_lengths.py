@@ -14,7 +14,6 @@ LINES_MAX = 70
 """The limit from `def` to the last line, including the docstring and blank lines."""
 WITHOUT_EXCEPTIONS = ("shard/", "node/core/")
 LONGER = {
-    "ai/replies.py:_write": 89,
     "cli/backup/commands.py:restore": 128,
     "cli/bench/commands.py:runaways": 82,
     "cli/chaos/live.py:live": 90,

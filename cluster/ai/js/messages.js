@@ -5,16 +5,17 @@ import { isToolUIPart, readUIMessageStream } from "ai";
 import { compact, decode } from "./chunks.js";
 
 export const metadataOf = ({ author, status, error }) => ({ author, status, error });
+const isCutOff = (status) => status === "stopped" || status === "failed";
 
 /** UI messages by row. A view shares its unchanged rows with the previous view, so each message is built once. */
 const built = new WeakMap();
 
-/** Returns the messages in a chat document's view, oldest first, without those that have no parts. */
+/** Returns the messages in a chat document's view, oldest first, without those that have neither parts nor an early end to show. */
 export async function conversation(view) {
   const rows = [];
   for (let id = view.reply; id; id = view.messages[id].previous) rows.push(view.messages[id]);
   for (const row of rows) if (!built.has(row)) built.set(row, messageOf(row));
-  return (await Promise.all(rows.reverse().map((row) => built.get(row)))).filter(({ parts }) => parts.length > 0);
+  return (await Promise.all(rows.reverse().map((row) => built.get(row)))).filter(({ parts, metadata }) => parts.length > 0 || isCutOff(metadata.status));
 }
 
 /** Returns a row's message. An invalid chunk ends the message, or throws if `isStrict` is set. */
@@ -64,7 +65,7 @@ function decided(part, { id, response }) {
 function settled(part, status) {
   if (!isToolUIPart(part)) return part.state === "streaming" ? { ...part, state: "done" } : part;
   const hasResult = part.state.startsWith("output-") && !part.preliminary;
-  if (hasResult || status === "streaming" || status === "done") return part;
+  if (hasResult || !isCutOff(status)) return part;
   const { approval, output, preliminary, rawInput, ...call } = part;
   return { ...call, state: "output-error", input: part.input ?? {}, errorText: "The tool call was interrupted." };
 }

@@ -21,10 +21,10 @@ export type ChatHandle = Pick<LiveDocument<any, any, any, any>, "view" | "error"
 
 /** A chat transport of the AI SDK that is backed by a document. */
 export interface MootTransport<M extends UIMessage = MootMessage> extends ChatTransport<M> {
-  /** Stops the current reply for all viewers, whoever asked for it. */
+  /** Stops the reply that the chat shows, or else the current one, for all viewers and whoever asked for it. */
   stop(): Promise<void>;
   /** Keeps a chat that uses this transport in step with the document, and streams every reply. Returns a function that ends this. */
-  follow(chat: Pick<AbstractChat<M>, "status" | "messages" | "resumeStream">): () => void;
+  follow(chat: Pick<AbstractChat<M>, "status" | "messages" | "resumeStream" | "clearError">): () => void;
 }
 
 /**

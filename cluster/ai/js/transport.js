@@ -31,6 +31,8 @@ class MootTransport {
   #reported = 0;
   /** The attempt that a chat has stopped. Until the document has ended it, `follow` neither clears nor resumes it. */
   #stopping;
+  /** The promise of the reply that the last request started. */
+  #request;
 
   constructor(document) {
     this.#document = document;
@@ -39,12 +41,15 @@ class MootTransport {
   async sendMessages({ trigger, messages, abortSignal }) {
     const last = messages.at(-1), isRetry = last.id === this.#failure?.unsent?.id;
     const isNew = last.role === "user" && (trigger !== "regenerate-message" || isRetry);
+    const request = async () => {
+      if (isNew) return this.#document.send("say", { id: last.id, text: textOf(last) });
+      return trigger === "regenerate-message" ? this.#document.send("regenerate", { after: last.id }) : this.#decide(last);
+    };
     let reply;
     this.#failure = undefined;
+    this.#request = request();
     try {
-      if (isNew) reply = await this.#document.send("say", { id: last.id, text: textOf(last) });
-      else if (trigger === "regenerate-message") reply = await this.#document.send("regenerate", { after: last.id });
-      else reply = await this.#decide(last);
+      reply = await this.#request;
     } catch (error) {
       await this.#fail(error, isNew ? last : undefined);
       throw error;
@@ -65,8 +70,12 @@ class MootTransport {
     return view && this.#isResumable(view) ? this.#stream({ id: view.reply, attempt: view.reply_attempt }) : null;
   }
 
+  /** Names the reply that the user sees or has just asked for, because a stop that waits for the network must not end a later one. */
   stop = async () => {
-    await this.#document.send("stop_reply");
+    const seen = this.#followers.size + this.#streams.size > 0 ? this.#document.view : undefined;
+    const asked = await this.#request?.catch(() => {});
+    const id = asked?.attempt > seen?.reply_attempt ? asked.id : seen?.reply;
+    await this.#document.send("stop_reply", { id: id ?? "" });
   };
 
   follow(chat) {
@@ -86,7 +95,9 @@ class MootTransport {
       shown = { ...view, isStatic };
       hasMessages = view.reply !== undefined;
       chat.messages = unsent && !view.messages?.[unsent.id] ? [...messages, unsent] : messages;
-      if (!isStatic && this.#isResumable(view)) await chat.resumeStream();
+      if (isStatic) return;
+      if (this.#isResumable(view)) await chat.resumeStream();
+      else if (view.messages?.[view.reply]?.status !== "failed") chat.clearError(); // a reply has replaced the one that failed
     };
     const catchUp = async () => {
       hasMessages ||= this.#document.view?.reply !== undefined; // a stream may show them first

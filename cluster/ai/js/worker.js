@@ -6,6 +6,7 @@ import { convertToModelMessages } from "ai";
 
 import { compact, encode } from "./chunks.js";
 import { conversation, messageOf } from "./messages.js";
+import { HIDDEN_ERROR, isRunning, ModelOutput, SILENCE_MS, SILENT } from "./model_output.js";
 
 /** The minimum interval between two writes. Chunks that arrive in between share one. */
 const BATCH_MS = 50;
@@ -19,8 +20,6 @@ const HEARTBEAT_MS = 1000;
 /** The document's limit on a reply. The document can apply it only at the end, so the worker stops the model earlier. */
 const MESSAGE_BYTES_MAX = 512 * 1024;
 const TOO_LONG = "The reply is too long.";
-/** What viewers see of an exception, whose message may hold secrets. */
-const HIDDEN_ERROR = "An error occurred.";
 /** The member that a pool adds to its asks (worker/job.js). Its `claim` renews a lease from a thread that `generate` cannot block. */
 const JOB = Symbol.for("moot.job");
 const LEASE = { claim: "claim_reply", renew: "append_reply", parameters: { chunks: "" } };
@@ -30,12 +29,13 @@ const storedForm = (chunks) => compact(chunks.filter(({ transient }) => !transie
 const isPreview = ({ type, transient, preliminary }) => transient || preliminary || type === "tool-input-delta";
 const replacesData = ({ type, id }, stored) => type.startsWith("data-") && id != null && stored.some((each) => each.type === type && each.id === id);
 
-export async function replyWith({ document, signal, [JOB]: job }, generate, { tools } = {}) {
+export async function replyWith({ document, signal, [JOB]: job }, generate, { tools, silenceMs = SILENCE_MS } = {}) {
+  if (!(silenceMs > 0)) throw new RangeError("`silenceMs` must be positive");
   const { claim, log = console.error } = job?.document === document ? job : {};
   const attempt = await (claim?.(LEASE) ?? document.send(LEASE.claim));
   if (!attempt) return false;
   const send = (channel, parameters) => document.send(channel, { attempt, ...parameters });
-  const stopped = new AbortController(), arrived = [];
+  const stopped = new AbortController(), output = new ModelOutput(silenceMs);
   let row, stored = [], isDone = false;
 
   function onError(error) {
@@ -45,15 +45,17 @@ export async function replyWith({ document, signal, [JOB]: job }, generate, { to
 
   /** Collects the model's output. Returns the error with which it ended early, which is empty if it was aborted. */
   async function produce() {
-    const view = await document.read(), uiMessages = await conversation(view);
+    const view = await document.read(), uiMessages = (await conversation(view)).filter(({ parts }) => parts.length > 0);
     row = view.messages[view.reply];
     const messages = (await convertToModelMessages(uiMessages, { tools, ignoreIncompleteToolCalls: true })).filter(hasContent);
-    const output = await generate({ messages, uiMessages, abortSignal: stopped.signal });
-    for await (const chunk of output.toUIMessageStream?.({ onError }) ?? output) {
-      if (chunk.type === "error") return chunk.errorText || HIDDEN_ERROR;
-      if (chunk.type === "abort" || stopped.signal.aborted) return "";
-      arrived.push(JSON.parse(JSON.stringify(chunk))); // the generator may change its objects later
-    }
+    output.expectChunk();
+    const result = await generate({ messages, uiMessages, abortSignal: stopped.signal });
+    return output.collect(result, { signal: stopped.signal, onError });
+  }
+
+  /** Returns the reply's parts so far. Throws if a chunk is invalid. */
+  async function parts() {
+    return (await messageOf({ ...row, content: row.content + encode(stored) }, { isStrict: true })).parts;
   }
 
   /** Ends the reply early, unless the document has done so, and replaces the batches that the document kept with their stored form. */
@@ -68,11 +70,12 @@ export async function replyWith({ document, signal, [JOB]: job }, generate, { to
   produced.catch(() => {}); // awaited below, unless the reply is stopped first
   try {
     let waiting = [], skipped = [], sentBytes = 0, storedBytes = 0, renewedAt = performance.now();
-    while (!isDone || arrived.length + waiting.length > 0) {
+    while (!isDone || output.arrived.length + waiting.length > 0) {
+      if (waiting.length === 0 && output.takeTimeout() && !(await parts()).some(isRunning)) return await abandon(SILENT);
       const isSaving = sentBytes > PREVIEW_BYTES_MAX, intervalMs = isSaving && !isDone ? SAVING_BATCH_MS : BATCH_MS;
       await new Promise((resolve) => setTimeout(resolve, intervalMs));
       if (signal.aborted) return false; // the lease will expire, and another attempt will begin
-      waiting = compact(waiting.concat(arrived.splice(0)));
+      waiting = compact(waiting.concat(output.arrived.splice(0)));
       if (waiting.length === 0 && performance.now() - renewedAt < HEARTBEAT_MS) continue;
       renewedAt = performance.now();
       const batch = takeBatch(waiting), longer = storedForm(stored.concat(batch));
@@ -89,9 +92,8 @@ export async function replyWith({ document, signal, [JOB]: job }, generate, { to
     if (skipped.length > 0 && !(await send("append_reply", { chunks: encode(skipped) }))) return await abandon();
     const error = await produced;
     if (error !== undefined) return await abandon(error);
-    const compacted = encode(stored), { parts } = await messageOf({ ...row, content: row.content + compacted }, { isStrict: true });
-    const approvals = parts.filter(({ state }) => state === "approval-requested").map(({ approval }) => approval.id);
-    return await send("finish_reply", { compacted, approvals });
+    const approvals = (await parts()).filter(({ state }) => state === "approval-requested").map(({ approval }) => approval.id);
+    return await send("finish_reply", { compacted: encode(stored), approvals });
   } catch (error) {
     await abandon(HIDDEN_ERROR);
     throw error;

@@ -57,8 +57,12 @@ export class Agent {
     yield result();
   }
 
-  /** Returns what `streamText` does, as far as transports and workers use it. */
-  generate({ messages, uiMessages, abortSignal }) {
+  /**
+   * Returns what `streamText` does, as far as transports and workers use it.
+   *
+   * onStall: makes a worker's time pass. The SDK alone would wait forever, so without it a stall is a timeout.
+   */
+  generate({ messages, uiMessages, abortSignal }, onStall) {
     this.histories.push(structuredClone(uiMessages));
     const timer = new AbortController(), request = this.#requests++;
     let finish, hasFailed = false, ids = 0;
@@ -79,24 +83,25 @@ export class Agent {
       onError() {},
       _internal: { generateId: () => `id-${request}-${ids++}` },
     });
-    return { toUIMessageStream: (options) => ReadableStream.from(this.#chunks(result.toUIMessageStream({ ...options, sendSources: true }), timer)) };
+    return { toUIMessageStream: (options) => ReadableStream.from(this.#chunks(result.toUIMessageStream({ ...options, sendSources: true }), timer, onStall)) };
   }
 
   /** Unpacks the application's own chunks. */
-  async *#chunks(stream, timer) {
+  async *#chunks(stream, timer, onStall) {
     for await (let chunk of stream) {
       if (chunk.sourceId === "carrier") chunk = JSON.parse(chunk.title);
-      if (chunk.type === HELD.type || chunk.output?.type === HELD.type) yield* this.#cutOff(timer);
+      if (chunk.type === HELD.type || chunk.output?.type === HELD.type) yield* this.#cutOff(timer, onStall);
       else if (chunk.type !== "tool-input-delta") yield chunk;
       else yield* pieces(chunk.inputTextDelta, this.inputPiece).map((inputTextDelta) => ({ ...chunk, inputTextDelta }));
     }
   }
 
   /** Causes the turn's fault. The page causes a stop, once it has received every chunk. */
-  *#cutOff(timer) {
+  *#cutOff(timer, onStall) {
     this.ending = this.turn.fault.kind;
     if (this.ending === "stop") yield HELD;
-    else if (this.ending === "timeout") timer.abort(new DOMException("The operation timed out.", "TimeoutError"));
-    else this.disconnect();
+    else if (this.ending === "stall" && onStall) onStall();
+    else if (this.ending === "stall" || this.ending === "timeout") timer.abort(new DOMException("The operation timed out.", "TimeoutError"));
+    else if (this.ending === "disconnect") this.disconnect();
   }
 }

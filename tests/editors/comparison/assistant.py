@@ -3,14 +3,31 @@
 import asyncio
 import json
 from contextlib import closing
+from contextvars import ContextVar
 
 from cluster.ai import reply, text_of
 from cluster.workers import Ask, worker
 
 ASSISTANT = "assistant@service"
 LINE_BYTES_MAX = 1 << 20
-FRAMING = ("start", "start-step", "text-end", "finish-step", "finish")
+FRAMING = ("start", "start-step", "text-end", "finish-step")
 """The chunks that a worker omits if it yields strings."""
+
+
+class Clock:
+    """The clock of one reply. Once its model has stalled, an hour passes between any two readings."""
+
+    current = ContextVar("clock")
+
+    def __init__(self):
+        self.is_stalled = False
+        self.skipped_s = 0
+
+    @staticmethod
+    def now():
+        clock = Clock.current.get()
+        clock.skipped_s += 3600 * clock.is_stalled
+        return asyncio.get_running_loop().time() + clock.skipped_s
 
 
 def workers(relay_port):
@@ -26,10 +43,14 @@ def workers(relay_port):
                 chunk = json.loads(line)
                 if chunk["type"] == "exception":
                     raise ConnectionError(chunk["message"])
-                yield chunk
+                if chunk["type"] == "stall":
+                    Clock.current.get().is_stalled = True
+                else:
+                    yield chunk
 
     @worker(ASSISTANT)
     async def yield_chunks(request: str, ask: Ask) -> bool:
+        Clock.current.set(Clock())
         return await reply(ask, lambda messages: chunks(ask, uiMessages=messages))
 
     @worker(ASSISTANT)
@@ -44,6 +65,7 @@ def workers(relay_port):
                 elif chunk["type"] not in FRAMING:
                     yield chunk
 
+        Clock.current.set(Clock())
         return await reply(ask, generate)
 
     return {"python": yield_chunks, "python_text": yield_text}

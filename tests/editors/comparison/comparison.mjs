@@ -66,8 +66,9 @@ export async function compare({ follows, stopper, turns }, { room, agents, isPyt
       same("executed calls", agents.direct.executed, agents.moot.executed);
       same("stored messages", expected, comparable(await conversation(view)));
       same("stored status", direct.outcome, view.messages[view.reply].status);
+      if (direct.outcome !== "done") same("mark", direct.outcome, (await conversation(view)).at(-1).metadata.status);
       same("page's messages", expected, comparable(moot.closed(moot.chat.messages)));
-      same("page's status", [direct.chat.status, direct.chat.error && intended.onError()], [moot.chat.status, moot.chat.error?.message]);
+      same("page's status", [direct.error ? "error" : direct.chat.status, direct.error], [moot.chat.status, moot.chat.error?.message]);
       same("transient data", direct.transient, moot.transient);
     }
   } finally {

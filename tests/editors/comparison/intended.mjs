@@ -42,6 +42,13 @@ export function inPython(messages) {
 /** The text of a tool's exception is hidden. This is an option of `toUIMessageStream`. */
 export const onError = () => "An error occurred.";
 
+/** A reply fails with these errors if the model stalls or ends early. */
+export const QUIET_ERRORS = {
+  stall: "The model stopped responding.",
+  length: "The reply reached the model's length limit.",
+  unfinished: "The model's reply ended early.",
+};
+
 /** A reply cannot be removed if one of its tools may have run. Returns true if it certainly has no such call. */
 export function isRemovable({ parts }) {
   return parts.filter(isToolUIPart).every(({ state, approval }) => state === "input-streaming" || (approval && !approval.approved));

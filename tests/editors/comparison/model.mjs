@@ -25,7 +25,7 @@ export function respond(agent, prompt, response) {
   }
   if (kind === "refusal" || index >= steps.length) return response.writeHead(500).end();
   response.write(steps[index].parts.map(lineOf).join(""));
-  if (!kind || kind === "error") response.end();
+  if (!kind || ["error", "length", "unfinished"].includes(kind)) response.end();
   else agent.disconnect = () => response.destroy();
 }
 

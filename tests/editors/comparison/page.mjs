@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Chat } from "@ai-sdk/react";
 
-import { closed } from "./intended.mjs";
+import { closed, onError, QUIET_ERRORS } from "./intended.mjs";
 import { HELD } from "./scenario.mjs";
 
 const POLL_MS = 10;
@@ -27,9 +27,14 @@ export class Page {
     return this.chat.messages.findLast(({ role }) => role === "user");
   }
 
+  /** The error that Moot should report for the last reply, if any. */
+  get error() {
+    return this.chat.error ? onError() : QUIET_ERRORS[this.agent.ending];
+  }
+
   /** How the last reply ended, in the terms of a stored message's status. */
   get outcome() {
-    return this.chat.error ? "failed" : this.agent.ending ? "stopped" : "done";
+    return this.error ? "failed" : this.agent.ending ? "stopped" : "done";
   }
 
   closed(messages) {

@@ -2,6 +2,8 @@
 //
 // It prints lines of JSON: the port at which Python workers reach their agents, and then the outcome of each scenario.
 
+import { AsyncLocalStorage } from "node:async_hooks";
+
 import { connect } from "moot-client";
 import { replyWith } from "moot-client/ai/worker";
 import { serve, worker } from "moot-client/worker";
@@ -18,6 +20,13 @@ const INPUT_PIECE = { moot: 4, direct: 10_000 };
 const { url, version, scenarios, atOnce } = JSON.parse(process.argv[2]);
 globalThis.AI_SDK_LOG_WARNINGS = false;
 
+/** Each reply has its own clock. Once its model has stalled, an hour passes between any two readings. */
+const clocks = new AsyncLocalStorage(), realNow = performance.now.bind(performance);
+performance.now = () => {
+  const clock = clocks.getStore();
+  return realNow() + (clock?.isStalled ? (clock.skippedMs += 3_600_000) : 0);
+};
+
 /** The agents by name. Those behind Moot have the key of their document. */
 const agents = new Map();
 const modelPort = await listen((name, prompt, response) => respond(agents.get(name), prompt, response));
@@ -33,7 +42,7 @@ async function relay(name, { uiMessages, prompt }, response) {
   response.on("close", () => closed.abort());
   try {
     const messages = prompt ?? (await promptOf(uiMessages, agent));
-    const result = agent.generate({ messages, uiMessages, abortSignal: closed.signal });
+    const result = agent.generate({ messages, uiMessages, abortSignal: closed.signal }, () => response.write(lineOf({ type: "stall" })));
     for await (const chunk of result.toUIMessageStream({ onError })) response.write(lineOf(chunk));
   } catch (error) {
     response.write(lineOf({ type: "exception", message: error.message }));
@@ -43,7 +52,9 @@ async function relay(name, { uiMessages, prompt }, response) {
 
 const reply = worker(ASSISTANT, (request, ask) => {
   const agent = agents.get(ask.document.key);
-  return replyWith(ask, (options) => agent.generate(options), { tools: agent.tools });
+  const clock = { isStalled: false, skippedMs: 0 }, generate = (options) => agent.generate(options, () => (clock.isStalled = true));
+  const send = (...message) => clocks.exit(() => ask.document.send(...message)); // the client keeps the real time
+  return clocks.run(clock, replyWith, { signal: ask.signal, document: { send, read: () => clocks.exit(() => ask.document.read()) } }, generate, { tools: agent.tools });
 });
 serve(connect({ url, principal: ASSISTANT }), "typescript", [reply], { log() {} });
 process.stdout.write(lineOf({ relayPort: await listen(relay) }));

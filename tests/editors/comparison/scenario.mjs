@@ -2,6 +2,8 @@
 
 /** The failures at a chunk of the model. `refusal` is an HTTP error instead of the first chunk. */
 const MODEL_FAULTS = ["refusal", "error", "disconnect", "stop", "stop", "timeout"];
+/** The failures that only Moot reports. They come before a step's calls, because silence does not count while a call is open. */
+const QUIET_FAULTS = ["stall", "length", "unfinished"];
 const TOOL_FAULTS = ["stop", "timeout"];
 const WORDS = ["tea ", "cake ", "é", "🙂", "\n", '"', "\\", "\u2028", "日本", " "];
 const VALUES = [null, 0, -1.5, 1e21, false, "", "🙂", [], {}, { nested: [1, { deep: null }] }];
@@ -59,8 +61,11 @@ class Generator {
     if (step.calls.length > 0 && this.oneIn(3)) {
       return { kind: this.oneOf(TOOL_FAULTS), step: index, call: this.oneOf(step.calls).id };
     }
-    const kind = this.oneOf(MODEL_FAULTS), chunk = kind === "refusal" ? 0 : this.below(step.parts.length);
+    const kind = this.oneOf([...MODEL_FAULTS, ...QUIET_FAULTS]);
+    const end = step.parts.findIndex(({ type }) => type === "finish" || (type === "tool-call" && QUIET_FAULTS.includes(kind)));
+    const chunk = kind === "refusal" ? 0 : this.below(end + 1);
     step.parts.splice(chunk, Infinity, kind === "error" ? { type: "error", error: "overloaded" } : carrying(HELD));
+    if (kind === "length") step.parts.push({ type: "finish", finishReason: { unified: "length" }, usage: USAGE });
     return { kind, step: index, chunk };
   }
 

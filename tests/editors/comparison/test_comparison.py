@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from chaos.live.processes import LiveCluster, patient_client
+from cluster.ai import model_output
 from cluster.client.worker_runner import WorkerPool
 from cluster.tools.projects.npm_package import NAME, write_package
 from tests.documents.typescript.project import needs_node
-from tests.editors.comparison.assistant import ASSISTANT, workers
+from tests.editors.comparison.assistant import ASSISTANT, Clock, workers
 from tests.foreign import packages
 from tests.seeds import at_both_sizes, extended, first_seed
 
@@ -72,7 +73,8 @@ async def python_workers(live, relay_port):
 
 
 @at_both_sizes
-async def test_a_chat_equals_that_of_the_sdk_alone(project, version, live, in_full):
+async def test_a_chat_equals_that_of_the_sdk_alone(project, version, live, in_full, monkeypatch):
+    monkeypatch.setattr(model_output, "_now", Clock.now)
     seeds = [int(seed) for seed in os.environ.get("CHAT_SEEDS", "").split(",") if seed]
     seeds = seeds or range(first_seed(), first_seed() + (SEEDS_IN_FULL if in_full else SEEDS_IN_CI))
     scenarios = [{"seed": seed, "space": SPACES[seed % len(SPACES)]} for seed in seeds]
