@@ -23,7 +23,10 @@ TIMEOUT_S: Final = 10.0
 
 
 async def space_failures(routes: Mapping[str, NodeRoute], space: str, limit: int) -> Row:
-    """Return the first `limit` pending commands of a space, its recent failures in groups, and the gaps in both."""
+    """Return the first `limit` pending commands of a space, its recent failures in groups, and the gaps in both.
+
+    Raises ClusterError if no node responds.
+    """
     pending: list[Row] = []
     gaps: list[str] = []
     try:
@@ -34,8 +37,11 @@ async def space_failures(routes: Mapping[str, NodeRoute], space: str, limit: int
         gaps.append(f"cannot list the pending commands: {error.message}")
     is_complete = not gaps and len(pending) <= limit
 
+    answers = await ask_all(routes, "ListSpaceErrors", space=space, limit=RECENT_MAX)
+    if all(isinstance(answer, ClusterError) for answer in answers.values()):
+        raise next(iter(answers.values()))
     recent: dict[str, Row] = {}
-    for node, answer in (await ask_all(routes, "ListSpaceErrors", space=space, limit=RECENT_MAX)).items():
+    for node, answer in answers.items():
         if isinstance(answer, ClusterError):
             gaps.append(f"cannot list the recent failures on {node}: {answer.message}")
         else:

@@ -11,15 +11,17 @@ from urllib.parse import unquote
 import pytest
 
 from chaos.live.processes import LiveCluster
+from cluster.errors import Unavailable
 from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.local.connections import access_to_local
 from cluster.tools.local.examples import example
 from cluster.tools.status.status import overview_data
-from tests.cli.scripted import scripted
+from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.status.healthy_cluster import well
 from tests.cli.terminal import patience
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.dashboard_input import OVERFLOW, click, element, holding, shows
 from tests.tools.devserver.dashboard_serving import dashboard
 from tests.tools.devserver.projects import places_of
 
@@ -33,7 +35,7 @@ SLIDER = "document.querySelector('#document input[type=range]')"
 NOTE = "document.querySelector('#found-note').innerText"
 SEARCH_AGAIN = "document.querySelector('#finder').requestSubmit()"
 """As an operator does who is told that a shard has no leader at the moment."""
-WIDE = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+FAILURE = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
 
 
 async def nameless(tab: Tab) -> list[Any]:
@@ -64,30 +66,59 @@ async def text(tab: Tab, selector: str) -> str:
     return str(await tab.run(f"document.querySelector({selector!r}).innerText"))
 
 
-async def test_failures_lead_to_documents_with_any_key_and_a_broken_address_stops_nothing(tmp_path: Path) -> None:
-    async with scripted("n1") as nodes:
-        well(nodes)
-        nodes[0].answers["ListSpaces"] = [{"spaces": [{"name": "shop"}]}]
-        error = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
-        nodes[0].answers["ListSpaceErrors"] = [{"errors": [error, error | {"error_id": "e2"}]}]
+async def a_held_click_acts_although_a_refresh_would_move_its_button(tab: Tab, node: ScriptedNode) -> None:
+    await shows(tab, "h1", "healthy")
+    async with holding(tab, "#nodes button"):
+        well([node], healthy=False, shards_under_replicated=[3])
+        await tab.until("document.title.includes('degraded')")
+    await shows(tab, "#node-change code", "moot node drain n1")
+    await shows(tab, "#findings", "shard 3")
+
+
+async def every_shard_can_be_reached(tab: Tab) -> None:
+    for last in (211, 249):
+        await click(tab, "#shards .more")
+        await tab.until(element(f"#shards [data-key='{last}']"))
+    assert await tab.run(element("#shards .more")) is None
+
+
+async def a_new_failure_leaves_an_open_traceback_as_it_is(tab: Tab, node: ScriptedNode) -> None:
+    await tab.run("location.hash = '#/spaces'")
+    await click(tab, ".failure summary")
+    assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
+    await tab.run("window.traceback = document.querySelector('.failure pre'); traceback.focus()")
+    await tab.run("getSelection().selectAllChildren(traceback)")
+    newer = [FAILURE | {"error_id": "e2"}, FAILURE | {"error_id": "e3", "time_ms": 5, "traceback": "ValueError"}]
+    node.answers["ListSpaceErrors"] = [{"errors": [FAILURE, *newer]}]
+    well([node])  # a change of the findings refreshes the spaces
+    await shows(tab, ".failure", "ValueError")
+    await shows(tab, ".failure[open] summary", "and 1 earlier occurrence")
+    node.answers["ListSpaceErrors"] = [Unavailable("it is restarting")]
+    well([node], healthy=False, shards_under_replicated=[3])
+    await shows(tab, "#spaces-error", "it is restarting")
+    assert await tab.run("[document.activeElement === traceback, String(getSelection()).trim()]") == [True, "KeyError"]
+
+
+async def test_a_refresh_disturbs_nothing_and_everything_can_be_reached(tmp_path: Path) -> None:
+    async with scripted("n1") as (node,):
+        well([node])
+        node.answers["ListNodes"][0]["routers"] = [{"name": "r1", "gateway_address": "127.0.0.1:7500", "version": "0.5.0"}]
+        node.answers["ListShards"] = [{"shards": [{"shard_id": number} for number in range(250)]}]
+        node.answers["ListSpaces"] = [{"spaces": [{"name": "shop"}]}]
+        node.answers["ListSpaceErrors"] = [{"errors": [FAILURE]}]
+        node.answers["ListFailures"] = [{}]
         async with (
-            dashboard(lambda: places_of(nodes)) as page,
+            dashboard(lambda: places_of([node]), actions=Actions()) as page,
             browsing(f"{page.url}#/documents/shop/100%", tmp_path, ready="document.body") as tab,
         ):
-            await tab.until("document.querySelector('#pulse').textContent === 'live'")
-            await tab.run("location.hash = '#/spaces'")
-            await tab.until("document.querySelector('.failure a')")
-            assert unquote(await tab.run("document.querySelector('.failure a').hash")) == "#/documents/shop/50%25 off"
-            assert (await text(tab, ".failure summary")).endswith("and 1 earlier occurrence"), "the same failure is shown once"
-
-
-async def test_routers_are_listed_below_the_nodes(tmp_path: Path) -> None:
-    async with scripted("n1") as nodes:
-        well(nodes)
-        nodes[0].answers["ListNodes"][0]["routers"] = [{"name": "r1", "gateway_address": "127.0.0.1:7500", "version": "0.5.0"}]
-        async with dashboard(lambda: places_of(nodes)) as page, browsing(page.url, tmp_path, ready="document.body") as tab:
-            await tab.until("document.querySelector('#routers tbody')")
-            assert (await text(tab, "#routers tbody")).split() == ["r1", "127.0.0.1:7500", "0.5.0"]
+            await click(tab, "nav [data-view=cluster]")
+            assert (await shows(tab, "#routers tbody", "r1")).split() == ["r1", "127.0.0.1:7500", "0.5.0"]
+            await a_held_click_acts_although_a_refresh_would_move_its_button(tab, node)
+            await every_shard_can_be_reached(tab)
+            await a_new_failure_leaves_an_open_traceback_as_it_is(tab, node)
+            await tab.run("document.querySelector('.skip').click()")
+            assert await tab.run("[location.hash, document.activeElement.id]") == ["#/spaces", "main"]
+            assert tab.complaints == []
 
 
 async def test_a_page_shows_that_it_is_stale_until_the_next_status_arrives(
@@ -198,5 +229,5 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             for view in ("#/", "#/documents/chat/lobby", "#/spaces"):
                 await tab.run(f"location.hash = '{view}'")
                 await tab.until("[...document.querySelectorAll('.view')].some((one) => one.checkVisibility())")
-                assert await tab.run(WIDE) == 0, view
+                assert await tab.run(OVERFLOW) == 0, view
             assert tab.complaints == []

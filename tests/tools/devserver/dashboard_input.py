@@ -1,0 +1,57 @@
+"""Helpers that operate the dashboard with real mouse and keyboard events."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from tests.tools.devserver.browser import Tab
+
+OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+
+def element(selector: str) -> str:
+    """An expression for the first element that matches."""
+    return f"document.querySelector({json.dumps(selector)})"
+
+
+async def shows(tab: Tab, selector: str, wanted: str) -> str:
+    """Wait until an element is visible and contains some text, and return all its text."""
+    found = element(selector)
+    return str(
+        await tab.until(f"{found}.checkVisibility() && {found}.innerText.includes({json.dumps(wanted)}) && {found}.innerText")
+    )
+
+
+@asynccontextmanager
+async def holding(tab: Tab, selector: str, count: int = 1) -> AsyncIterator[None]:
+    """Hold the mouse button on an element while the block runs. `count` is 2 for the second click of a double click."""
+    found = element(selector)
+    while True:
+        await tab.until(f"{found}.checkVisibility()")
+        await tab.run(f"{found}.scrollIntoView({{block: 'center'}})")
+        await tab.run(
+            f"addEventListener('pointerdown', (event) => window.hit = {found}.contains(event.target), {{once: true}})"
+        )
+        box = await tab.run(f"{found}.getClientRects()[0].toJSON()")
+        mouse = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2, "button": "left", "clickCount": count}
+        await tab.call("Input.dispatchMouseEvent", type="mousePressed", **mouse)
+        if await tab.run("hit"):
+            break
+        await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse | {"x": 0, "y": 0})  # a new finding moved it
+    yield
+    await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse)
+
+
+async def click(tab: Tab, selector: str, count: int = 1) -> None:
+    """Click an element. See `holding`."""
+    async with holding(tab, selector, count):
+        pass
+
+
+async def type_into(tab: Tab, selector: str, text: str) -> None:
+    """Replace the text of an input."""
+    await tab.until(f"{element(selector)}.checkVisibility()")
+    await tab.run(f"{element(selector)}.focus(); {element(selector)}.select()")
+    await tab.call("Input.insertText", text=text)
