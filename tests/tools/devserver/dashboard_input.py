@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 from tests.tools.devserver.browser import Tab
 
+ATTEMPTS = 5
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 
@@ -28,7 +29,7 @@ async def shows(tab: Tab, selector: str, wanted: str) -> str:
 async def holding(tab: Tab, selector: str, count: int = 1) -> AsyncIterator[None]:
     """Hold the mouse button on an element while the block runs. `count` is 2 for the second click of a double click."""
     found = element(selector)
-    while True:
+    for _ in range(ATTEMPTS):
         await tab.until(f"{found}.checkVisibility()")
         await tab.run(f"{found}.scrollIntoView({{block: 'center'}})")
         await tab.run(
@@ -40,6 +41,8 @@ async def holding(tab: Tab, selector: str, count: int = 1) -> AsyncIterator[None
         if await tab.run("hit"):
             break
         await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse | {"x": 0, "y": 0})  # a new finding moved it
+    else:
+        raise AssertionError(f"something covers {selector}")
     yield
     await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse)
 

@@ -99,6 +99,20 @@ async def a_new_failure_leaves_an_open_traceback_as_it_is(tab: Tab, node: Script
     assert await tab.run("[document.activeElement === traceback, String(getSelection()).trim()]") == [True, "KeyError"]
 
 
+async def a_hidden_tab_frees_its_connection(tab: Tab) -> None:
+    await tab.run("""{
+      const original = fetch;
+      window.fetch = (url, options) => {
+        if (url.startsWith("/api/live")) window.stream = options.signal;
+        return original(url, options);
+      };
+      document.dispatchEvent(new Event("visibilitychange"));
+      Object.defineProperty(document, "hidden", { value: true });
+    }""")
+    await tab.until("stream.aborted")
+    assert await text(tab, "#pulse") != "not connected"
+
+
 async def test_a_refresh_disturbs_nothing_and_everything_can_be_reached(tmp_path: Path) -> None:
     async with scripted("n1") as (node,):
         well([node])
@@ -118,6 +132,7 @@ async def test_a_refresh_disturbs_nothing_and_everything_can_be_reached(tmp_path
             await a_new_failure_leaves_an_open_traceback_as_it_is(tab, node)
             await tab.run("document.querySelector('.skip').click()")
             assert await tab.run("[location.hash, document.activeElement.id]") == ["#/spaces", "main"]
+            await a_hidden_tab_frees_its_connection(tab)
             assert tab.complaints == []
 
 

@@ -79,6 +79,7 @@ async def dashboard_of(live: LiveCluster, folder: Path, name: str, role: int, **
 async def a_pasted_key_connects(tab: Tab, url: str) -> None:
     await shows(tab, "#lost", "the access key is missing")
     assert "Loading" not in await shows(tab, "main", "")
+    assert await tab.run(OVERFLOW) == 0
     await tab.call("Page.navigate", url=url)
     await shows(tab, "#nodes", "n3")
     assert await tab.run("[location.hash, document.querySelector('#lost').hidden]") == ["#/", True]
@@ -108,7 +109,7 @@ async def a_refused_drain_shows_the_error_until_its_cause_is_gone(tab: Tab, live
 
 async def a_double_click_sends_once_to_the_exact_key(tab: Tab, live: LiveCluster) -> None:
     await tab.run("location.hash = '#/documents/shop/pad%20'")
-    await click(tab, "#document details.changes:not(.undo) summary")
+    await click(tab, "#document [data-key^=Send] summary")
     await type_into(tab, f"{SEND} [name=channel]", "note")
     await type_into(tab, f"{SEND} [name=value]", json.dumps({"text": f" {LONG_KEY} "}))
     await shows(tab, f"{SEND} code", LONG_KEY)
@@ -120,7 +121,7 @@ async def a_double_click_sends_once_to_the_exact_key(tab: Tab, live: LiveCluster
         assert [(await client.read("shop", key)).value["notes"] for key in ("pad", "pad ")] == [[], [f" {LONG_KEY} "]]
 
 
-async def a_pending_alarm_is_shown_beside_other_failures_and_after_a_restart(tab: Tab, live: LiveCluster) -> None:
+async def a_pending_alarm_is_shown_beside_other_failures(tab: Tab, live: LiveCluster) -> None:
     async with live.client() as client:
         for key in (LONG_KEY, "pad"):
             await client.send("shop", key, "arm", {})
@@ -135,12 +136,22 @@ async def a_pending_alarm_is_shown_beside_other_failures_and_after_a_restart(tab
     await shows(tab, ".failure[data-state=pending] pre", "bell")
     assert await tab.run(OVERFLOW) == 0
 
+
+async def errors_end_with_an_outage_and_drafts_and_pending_alarms_survive_it(tab: Tab, live: LiveCluster) -> None:
+    await tab.run("location.hash = '#/documents/shop/pad'")
+    await click(tab, "#document [data-key^=Send] summary")
+    await type_into(tab, f"{SEND} [name=channel]", "arm")
     await live.kill_all()
     await shows(tab, "h1", "No node is reachable")
+    await click(tab, f"{SEND} [type=submit]")
+    await shows(tab, f"{SEND} .told", "The cluster is unavailable")
+    await tab.run("location.hash = '#/spaces'")
     await shows(tab, "#spaces-error", "no node answered")
+    await shows(tab, "#spaces-list", "shop")
     live.start_all()
     await live.healthy()
-    await tab.until("!document.querySelector('#spaces :is(.complaint, .gap)')")
+    await tab.until("!document.querySelector('#spaces :is(.complaint, .gap), .told .complaint')")
+    assert await tab.run(element(f"{SEND} [name=channel]") + ".value") == "arm"
     told = await shows(tab, ".pending", "alarm ring")
     assert "moot --context olga.toml doc failures shop --repeat" in told
 
@@ -154,7 +165,7 @@ async def an_owner_reaches_the_space_without_the_status(tab: Tab, url: str) -> N
     await click(tab, "#spaces-finder button")
     await shows(tab, ".space", "2 pending commands")
     await click(tab, "nav [data-view=documents]")
-    await tab.until(f"{element('#finder-space')}.tagName === 'INPUT' && !{element('main')}.innerText.includes('Loading')")
+    await shows(tab, "#found-note", "Enter the name of a space")
 
 
 async def test_the_dashboard_of_a_secure_cluster_says_what_is_true_on_a_phone(tmp_path: Path) -> None:
@@ -172,7 +183,8 @@ async def test_the_dashboard_of_a_secure_cluster_says_what_is_true_on_a_phone(tm
             await a_pasted_key_connects(tab, url)
             await a_refused_drain_shows_the_error_until_its_cause_is_gone(tab, live)
             await a_double_click_sends_once_to_the_exact_key(tab, live)
-            await a_pending_alarm_is_shown_beside_other_failures_and_after_a_restart(tab, live)
+            await a_pending_alarm_is_shown_beside_other_failures(tab, live)
+            await errors_end_with_an_outage_and_drafts_and_pending_alarms_survive_it(tab, live)
             async with dashboard_of(live, tmp_path, "owen", admin_pb2.ROLE_OWNER, space="shop") as owners:
                 await an_owner_reaches_the_space_without_the_status(tab, owners)
             await shows(tab, "#lost", "moot --context owen.toml dashboard")

@@ -7,7 +7,7 @@ const HEADINGS = {
   done: "Done",
   no: "Not finished",
   usage: "Not run",
-  unreachable: "Not run",
+  unreachable: "The cluster is unavailable",
   refused: "Refused",
   unknown: "Outcome unknown",
   operator: "Failed",

@@ -2,14 +2,16 @@
 
 import { addressOf } from "./documents.js";
 import { byId, duration, make, percent, put, table } from "./parts.js";
+import { legible } from "./values.js";
 
 const number = { number: true };
 const name = (title) => [title, (row) => row.name];
 const busy = ["busy", (row) => percent(row.busy), number];
 const count = (title, field) => [title, (row) => row[field].toLocaleString("en"), number];
 const since = (title, field) => [title, (row) => (row[field] ? duration(row[field]) : "–"), number];
+const link = (address) => (address.startsWith("system/") ? address : make("a", { href: addressOf(address) }, legible(address)));
 const TABLES = {
-  documents: [["document", (row) => make("a", { href: addressOf(row.name) }, row.name)], ["source", (row) => `${row.reads ? "reads" : "messages"} from ${row.principal ?? "several users"}`], busy],
+  documents: [["document", (row) => link(row.name)], ["source", (row) => `${row.reads ? "reads" : "messages"} from ${row.principal ?? "several users"}`], busy],
   handlers: [name("handler"), ["per call", (row) => duration(row.each_ms), number], busy],
   principals: [name("user"), busy],
   spaces: [name("space"), busy],

@@ -1,4 +1,4 @@
-// What all views share: elements, calls to the server, and numbers as people read them.
+// What all views share: elements and their updates, calls to the server, and numbers as people read them.
 // Text from documents and nodes is only ever inserted as text, never as HTML.
 
 /** @type {(id: string) => any} */

@@ -2,11 +2,13 @@
 
 import { addressOf } from "./documents.js";
 import { ask, byId, complaint, make, moment, more, plural, put, state, step, table } from "./parts.js";
+import { legible } from "./values.js";
 
 const REFRESH_MS = 10_000;
 const SPACES_PER_CALL = 20;
 const ROWS_FIRST = 10;
 const ROWS_MORE = 100;
+const REFUSALS = ["UNAUTHENTICATED", "TOKEN_EXPIRED", "PERMISSION_DENIED", "INVALID_NAME"];
 
 let named = ""; // the space in the URL, for a user who may not list the spaces
 let shown = null; // {spaces, deploy}
@@ -15,6 +17,7 @@ const rowsShown = new Map(); // for each list that the user has continued
 let requests = 0;
 
 export function showSpaces(space) {
+  if (space !== named) shown = null;
   named = space;
   if (space) byId("spaces-name").value = space;
   refreshSpaces();
@@ -45,8 +48,7 @@ export async function refreshSpaces() {
   const mine = ++requests;
   const { listed, error } = await load().then((listed) => ({ listed, error: null }), (error) => ({ listed: null, error }));
   if (mine !== requests) return;
-  const isOutage = error && ["UNAVAILABLE", "OUTCOME_UNKNOWN", undefined].includes(error.reason);
-  if (!isOutage) shown = listed; // an operator may be reading a traceback to end the outage
+  if (listed || REFUSALS.includes(error.reason)) shown = listed; // in an outage, an operator may be reading a traceback
   put(byId("spaces-error"), error, () => (error ? complaint(error) : null));
   byId("spaces-list").classList.toggle("stale", Boolean(error));
   if (listed) byId("spaces-finder").hidden = !listed.isDenied;
@@ -93,7 +95,7 @@ function continued(list, rows) {
 }
 
 // The gate of an aggregate belongs to no document, so its key is empty.
-const link = (name) => (name.indexOf("/") < name.length - 1 ? make("a", { href: addressOf(name) }, name) : "–");
+const link = (name) => (name.indexOf("/") < name.length - 1 ? make("a", { href: addressOf(name) }, legible(name)) : "–");
 
 function showPending(space) {
   const showMore = () => {
