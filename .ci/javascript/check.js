@@ -21,7 +21,10 @@ const COMPILER_OPTIONS = {
   jsx: ts.JsxEmit.Preserve,
   types: ["node"],
   typeRoots: [join(HERE, "node_modules/@types")],
-  paths: { "moot-client/document": [join(ROOT, "cluster/documents/typescript/document.d.ts")] },
+  paths: {
+    "moot-client/document": [join(ROOT, "cluster/documents/typescript/document.d.ts")],
+    "/-/moot.js": [join(ROOT, "cluster/router/static/moot/moot.d.ts")],
+  },
   // The npm package merges these folders, and their relative imports assume that.
   rootDirs: ["router/static", "router/static/moot", "ai", "workers", "yjs"].map((folder) => join(ROOT, "cluster", folder)),
 };

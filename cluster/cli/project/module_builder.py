@@ -59,7 +59,7 @@ class ModuleBuilder:
         try:
             self._watch([split_class(each)[0] for each in space_paths(split_class(self._node.path)[0])])
         except ClusterError as error:
-            return self._node.refuse(error.message)
+            return self._node.deployer.refuse(error.message)
 
         builds = self._builds.values()
         for build in builds:
@@ -75,7 +75,7 @@ class ModuleBuilder:
         if failures := dict.fromkeys(build.failure for build in builds if build.failure):
             if built and not self._node.saves:
                 self._node.look_at_files()  # start with the existing modules
-            return self._node.refuse("\n".join(failures))
+            return self._node.deployer.refuse("\n".join(failures))
 
         is_new = self._node.look_at_files()
         if built and not is_new:

@@ -12,7 +12,6 @@ from cluster.errors import ClusterError, InvalidArguments, InvalidRequest
 from cluster.simulate.connection import Connection, Screen
 
 EVENTS_KEPT_MAX: Final = 50
-ASKS_SHOWN_MAX: Final = 20
 
 
 class Viewer:
@@ -88,7 +87,7 @@ def shown_asks(asks: list[OpenAsk]) -> list[dict[str, Any]]:
     """Convert open asks to JSON, oldest first."""
     return [
         {"ask": ask.id, "handler": ask.handler, "request": msgspec.json.decode(ask.request), "due_ms": ask.due_ms}
-        for ask in asks[:ASKS_SHOWN_MAX]
+        for ask in asks
     ]
 
 

@@ -129,7 +129,7 @@ class Tab:
 
     async def press(self, viewer: int, label: str, **values: str) -> None:
         """Type into the form of this name, and submit it, as the principal on the left (0) or on the right (1)."""
-        await self.until(f"formOf({viewer}, {json.dumps(label)}) !== null")
+        await self.until(f"formOf({viewer}, {json.dumps(label)}).ariaBusy === null")
         await self.run(f"press({viewer}, {json.dumps(label)}, {json.dumps(values)})")
 
     async def choose(self, selector: str, path: Path) -> None:

@@ -40,7 +40,7 @@ async def proxy(
         given = {name: value for name, value in given.items() if name.lower() not in headers_here} | headers_here
         there, back = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
         back.write("\r\n".join([first, *(f"{name}: {value}" for name, value in given.items()), "", ""]).encode())
-        ways = [asyncio.create_task(_pass_on(*ends)) for ends in ((reader, back), (there, writer))]
+        ways = [asyncio.create_task(pass_on(*ends)) for ends in ((reader, back), (there, writer))]
         await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
         for way in ways:
             way.cancel()
@@ -50,7 +50,7 @@ async def proxy(
         yield own
 
 
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Until one of them ends."""
     with contextlib.suppress(OSError):
         while data := await reader.read(1 << 16):

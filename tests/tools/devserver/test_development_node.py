@@ -140,7 +140,7 @@ def test_a_save_that_drops_values_waits_for_consent(tmp_path: Path) -> None:
     node.accept(shown)
     assert add(node, "lobby") == 3, "the consent was for another save"
     node.accept(node.code()["pending_plan"])
-    assert (node.findings, node.pending_plan, add(node, "lobby")) == ("", "", 1)
+    assert (node.findings, node.code()["pending_plan"], add(node, "lobby")) == ("", "", 1)
 
 
 def test_after_a_night_of_sleep_a_repeated_alarm_fires_once(tmp_path: Path) -> None:

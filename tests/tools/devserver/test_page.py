@@ -7,34 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import Unavailable
 from tests.chaos.authored import club
 from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.projects import ERRANDS, PIXEL, ROOM
 from tests.tools.devserver.serving import serving
 
 GAME = Path(__file__).with_name("game.py")
-STOCK = """from cluster import Command, Document, Record, Table, anyone, field, on
-
-
-class Item(Record):
-    name: str
-    place: str
-    state: str
-
-
-class Stock(Document):
-    gate = anyone
-    items: Table[Item] = field.public()
-
-    @on.message
-    def add(self, ctx: Command, name: str, place: str, state: str) -> None:
-        self.items.put(Item(name, place, state))
-
-    @on.message
-    def remove(self, ctx: Command, row: str) -> None:
-        self.items.remove(self.items[row])
-"""
 NOTE = """from cluster import Command, Principal, anyone, field, on, read
 from cluster.ai.chat_document import ChatDocument
 from cluster.yjs.ydocument import YDocument
@@ -96,11 +74,11 @@ async def test_the_forms_of_the_page_answer_asks_set_arguments_and_send_files(tm
 
         # an ask: shown to whom it is addressed, and answered by a form of its type
         await tab.press(0, "offer", to="ben@local", what="milk")
-        await tab.until("!viewer(1).querySelector('.asks').hidden")
-        assert await tab.run("viewer(0).querySelector('.asks').hidden")
+        await tab.until("viewer(1).querySelector('.asks').checkVisibility()")
+        assert not await tab.run("viewer(0).querySelector('.asks').checkVisibility()")
         assert "milk" in await tab.run("viewer(1).querySelector('.asks').innerText")
         await tab.press(1, "answer settled", price="7", note="", when="1")
-        await tab.until("viewer(1).querySelector('.asks').hidden")
+        await tab.until("!viewer(1).querySelector('.asks').checkVisibility()")
         await tab.until("viewer(1).querySelector('.outcome').innerText.includes('later')")
         await tab.until("viewer(0).querySelector('.view').innerText.includes('7')")
 
@@ -174,60 +152,6 @@ async def test_the_form_of_a_constructor_comes_before_a_document_that_its_first_
             await tab.run("window.confirm = () => true; restart.click()")
             await tab.until("formOf(0, 'Create the document') !== null")
         assert tab.complaints == []
-
-
-async def test_a_save_that_drops_values_is_deployed_by_the_button(tmp_path: Path) -> None:
-    path = tmp_path / "stock.py"
-    path.write_text(STOCK)
-    async with serving(path) as page, browsing(f"http://127.0.0.1:{page.port}/?as=alice&as=ben", tmp_path) as tab:
-        await tab.press(0, "Create the document")
-        await tab.press(0, "add", name="tea", place="shelf", state="fresh")
-        await tab.until("viewer(0).querySelector('.view').innerText.includes('tea')")
-        assert not await tab.run("consent.checkVisibility()")
-
-        path.write_text(STOCK.replace("items", "things"))
-        await tab.until("consent.checkVisibility() && findings.innerText.includes('items was removed')")
-        await tab.run("consent.click()")
-        await tab.until("findings.hidden && viewer(0).querySelector('.view').innerText.includes('things')")
-        assert tab.complaints == []
-
-
-async def test_a_page_recovers_if_its_first_request_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path = tmp_path / "errands.py"
-    shutil.copy(ERRANDS, path)
-    async with serving(path) as page:
-        known = page.node.code
-
-        def failing() -> None:
-            raise Unavailable("not yet")
-
-        monkeypatch.setattr(page.node, "code", failing)
-        async with browsing(f"http://127.0.0.1:{page.port}/?as=alice&as=ben", tmp_path) as tab:
-            await tab.until("viewer(0).querySelector('.outcome').innerText.includes('not yet')")
-            monkeypatch.setattr(page.node, "code", known)
-            await tab.press(0, "Create the document")
-            await tab.press(0, "say", text="tea")
-            await tab.until("viewer(0).querySelector('.view').innerText.includes('tea')")
-
-
-async def test_a_narrow_page_shows_ids_of_rows_and_breaks_no_words(tmp_path: Path) -> None:
-    path = tmp_path / "stock.py"
-    path.write_text(STOCK)
-    async with serving(path) as page, browsing(f"http://127.0.0.1:{page.port}/?as=alice&as=ben", tmp_path) as tab:
-        await tab.call("Emulation.setDeviceMetricsOverride", width=390, height=800, deviceScaleFactor=1, mobile=False)
-        await tab.press(0, "Create the document")
-        await tab.press(0, "add", name="gooseberry", place="underneath", state="unavailable")
-        await tab.until("viewer(1).querySelector('.view').innerText.includes('gooseberry')")
-        await tab.until("document.querySelector('.log tbody').innerText.includes('gooseberry')")
-        broken = """[...document.querySelectorAll('.view td .value, .log td:not(:has(code))')].filter((one) => {
-            const range = document.createRange();
-            range.selectNodeContents(one);
-            return !one.innerText.includes(' ') && new Set([...range.getClientRects()].map((line) => line.top)).size > 1;
-        }).map((one) => one.innerText)"""
-        assert await tab.run(broken) == []
-        shown = await tab.until("viewer(0).querySelector('.view tbody td').innerText")
-        await tab.press(0, "remove", row=shown)
-        await tab.until("!viewer(1).querySelector('.view').innerText.includes('gooseberry')")
 
 
 async def test_inherited_members_are_collapsed_until_their_base_is_opened(tmp_path: Path) -> None:

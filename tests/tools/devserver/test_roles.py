@@ -5,6 +5,7 @@ import shutil
 
 from cluster.foundation.session.operations import Kind
 from cluster.tools.devserver.development_node import DevelopmentNode
+from cluster.tools.devserver.history import past
 from tests.simulate import roles_desk
 
 
@@ -20,4 +21,4 @@ def test_live_and_past_views_follow_the_organization(tmp_path):
     for agents, expected in ((["al@local"], {"org": "acme", "notes": ""}), ([], {"org": "acme"})):
         node.reply(*node.submit("al", org, Kind.SEND, "employ", json.dumps({"agents": agents}).encode()))
         assert viewer.state()["view"] == expected
-        assert node.past(ticket, 1, ["al"])["views"][0]["view"] == expected
+        assert past(node, ticket, 1, ["al"])["views"][0]["view"] == expected

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import base64
 import re
-import shutil
-import subprocess
 from importlib import resources
 from pathlib import Path
 
 import pytest
 
-from cluster.tools.devserver.server import FILES, PAGE_RULES
+from cluster.tools.devserver.server import FILES
 from cluster.tools.local.examples import example
+from cluster.tools.web_pages import PAGE_RULES
 from tests.router.serving import eventually
 from tests.tools.devserver.projects import ROOM
 from tests.tools.devserver.serving import live, serving
@@ -451,16 +450,6 @@ async def test_the_page_loads_nothing_from_other_sites_and_has_no_inline_scripts
         assert not re.search(r"<script(?![^>]* src=)|<style|\son\w+=|\sstyle=", html)
         assert re.findall(r'(?:src|href)="([^"#]*)"', html) == ["data:,", "/page.css", "/page.js"]
         assert '<html lang="en">' in html
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed; this test is about what it says of the page")
-def test_the_scripts_of_the_page_are_valid(tmp_path: Path) -> None:
-    for name in (name for name, kind in FILES.values() if kind == "text/javascript"):
-        script = tmp_path / f"{name}.mjs"
-        script.write_bytes(resources.files("cluster.tools.devserver").joinpath("static", name).read_bytes())
-        checked = subprocess.run(["node", "--check", str(script)], capture_output=True, text=True, timeout=30, check=False)
-        assert checked.returncode == 0, checked.stderr
 
 
 def test_the_files_of_the_page_are_files_of_the_package() -> None:

@@ -1,22 +1,29 @@
 // What all modules of the page share: its state, elements, and calls to the server.
 // Text from authors and documents is only ever inserted as text, never as HTML.
 
+const ANSWER_MS = 10_000;
+
+/** @returns {any} */
 export const byId = (id) => document.getElementById(id);
 
-/** What is on the page. position: of the document, "0.0" if there never was one; undefined until the server tells. step: of the
- * past, or null for now. shown: the viewer whose values are being shown. */
-export const page = { code: null, space: "", key: "main", position: undefined, step: null, steps: 0, viewers: [], shown: null, news: null };
+/**
+ * The state of the page.
+ *
+ * code, news: the latest responses of /api/code and /api/news. `news` is undefined until it describes the selected document.
+ * isDown: whether the server has stopped responding.
+ * step: the command after which the views are shown, or null for now.
+ * selection: increases whenever the document or a principal changes, so that late responses are ignored.
+ * hurry: asks for the news at once.
+ *
+ * @type {{ code: any, news: any, isDown: boolean, space: string, key: string, step: number | null, selection: number,
+ *   viewers: any[], hurry: (value?: any) => void }}
+ */
+export const page = { code: undefined, news: undefined, isDown: false, space: "", key: "main", step: null, selection: 0, viewers: [], hurry() {} };
 
 /** The schema of the document class. */
 export const declared = () => page.code?.spaces[page.space];
 
-/** Whether looking at the document may create it, with the defaults of its constructor, before anybody could fill in the form. */
-export function formComesFirst() {
-  const { onMissing, construct } = declared();
-  const isNew = page.position === undefined || page.position === "0.0";
-  return isNew && onMissing === "create" && Object.keys(construct.parameters.properties).length > 0;
-}
-
+/** @returns {any} */
 export function make(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
@@ -27,15 +34,33 @@ export function make(tag, attributes = {}, ...children) {
   return element;
 }
 
+/** Like `replaceChildren`, but children that stay are not touched, so they keep the focus, the selection and a held click. */
+export function arrange(parent, children) {
+  const wanted = new Set(children);
+  for (const child of [...parent.children]) if (!wanted.has(child)) parent.removeChild(child);
+  let next = parent.firstElementChild;
+  for (const child of children) {
+    if (child === next) next = child.nextElementSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+/** Shows a text in an element, or hides the element if there is none. */
+export function say(element, text) {
+  element.hidden = !text;
+  if (element.textContent !== text) element.textContent = text;
+}
+
 /** An error as the client throws it. */
-export const problem = (name, message) => Object.assign(new Error(message), { name });
+export const problem = (reason, message) => Object.assign(new Error(message), { name: reason, reason });
 
 /** A call to the server. Without a body it is a GET. */
 export async function ask(path, body) {
   const options = body === undefined ? {} : { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
   let answer;
   try {
-    answer = await fetch(path, options).then((response) => response.json());
+    const response = await fetch(path, { ...options, signal: AbortSignal.timeout(ANSWER_MS) });
+    answer = await response.json();
   } catch {
     throw problem("UNREACHABLE", "moot dev is not responding: check that it is still running");
   }
@@ -46,7 +71,7 @@ export async function ask(path, body) {
 export const query = (values) => new URLSearchParams(values).toString();
 
 /** A query about the document of the page. */
-export const about = (values = []) => query([["key", page.key], ...(page.space ? [["space", page.space]] : []), ...values]);
+export const about = (values = []) => query([["key", page.key], ["space", page.space], ...values]);
 
 /** The principals as a query names them. */
-export const whos = (viewers = page.viewers) => viewers.map((viewer) => ["as", viewer.who]);
+export const whos = () => page.viewers.map((viewer) => ["as", viewer.who]);

@@ -1,225 +1,281 @@
 // One principal that looks at the document, with a client of its own.
 
 import { connect } from "/-/moot.js";
-import { answering, asking, form } from "/forms.js";
-import { Panels } from "/panels.js";
-import { byId, declared, formComesFirst, make, page, query } from "/parts.js";
-import { show } from "/values.js";
+import { answering, Forms, looking, sending } from "./forms.js";
+import { goTo, showPast } from "./log.js";
+import { Panels } from "./panels.js";
+import { about, arrange, ask, byId, declared, make, page, problem, query, say } from "./parts.js";
 
-const EVENTS_SHOWN_MAX = 20;
+const EVENTS_SHOWN_MAX = 1000;
+const ARGUMENTS = "arguments";
+const ABSENT = ["UNKNOWN_DOCUMENT", "DOCUMENT_DELETED"];
 const CLAIMS = {
   description: "Runs the identify handler as if a login had verified these claims",
   parameters: { properties: { email: { type: "string" }, groups: { type: "array", items: { type: "string" } } }, required: [] },
 };
 
+/** Whether a watch would create the document with the defaults of its constructor, before anybody could fill in the form. */
+function formComesFirst() {
+  const { onMissing, construct } = declared();
+  return page.news.epoch === 0 && onMissing === "create" && Object.keys(construct.parameters.properties).length > 0;
+}
+
 export class Viewer {
-  /** changed: called when the principal is another one, or looks with other arguments. */
+  /** @type {any} */ client;
+  /** @type {any} */ document;
+  /** The view at the selected command of the log, if any. @type {any} */
+  earlier;
+  /** The arguments of views and windows that the document has accepted. */
+  wanted = {};
+  /** Functions that end the subscriptions to the document and its events. @type {(() => void)[]} */
+  subscriptions = [];
+  /** The forms for arguments, as `[name, form]`. @type {any[]} */
+  argumentForms = [];
+  forms = new Forms();
+  answerForms = new Forms();
+  /** Increases whenever the document or the principal changes, so that late outcomes are ignored. */
+  subject = 0;
+
+  /** changed: called when the principal is another one. */
   constructor(who, changed) {
     this.who = who;
-    this.changed = changed;
     this.element = byId("viewer").content.firstElementChild.cloneNode(true);
     const find = (name) => this.element.querySelector(`.${name}`);
-    this.panels = new Panels(this.element);
+    this.panels = new Panels(this);
     this.events = find("events");
     this.outcome = find("outcome");
     this.asks = find("asks");
     this.position = find("position");
     this.own = find("own");
     this.live = find("live");
-    this.asking = [];
-    this.waiting = new Map();
-    this.state = {};
-    this.leave = undefined;
-    this.hearing = [];
-    this.input = find("who");
-    this.input.value = who;
-    this.input.addEventListener("change", () => {
-      this.who = this.input.value.trim() || "alice";
-      this.enter();
+    const input = find("who");
+    input.value = who;
+    input.addEventListener("change", () => {
+      this.who = input.value ||= this.who;
+      this.close();
+      this.forgetOutcome();
       changed();
     });
+    this.draw();
   }
 
-  /** Connects as this principal. */
-  enter() {
+  // The connection
+
+  close() {
     this.client?.close();
-    const client = (this.client = connect({ principal: this.who, warnUnsent: false }));
-    client.subscribe(() => {
-      if (client !== this.client) return;
-      if (client.error) this.complain("watch", client.error);
-      this.mark();
-    });
-    this.element.setAttribute("aria-label", this.who);
-    this.open();
+    this.client = this.document = this.retriedAt = this.earlier = undefined;
+    this.subscriptions = [];
+    this.wanted = {};
+    this.showAsks([]);
+    this.draw();
   }
 
-  /** Shows the document of the page. */
-  open() {
-    this.leave?.();
-    this.leave = undefined;
-    this.state = {};
-    this.before = {};
-    this.wanted = {}; // arguments of views and windows
-    this.events.replaceChildren();
-    this.events.hidden = true;
-    this.document = declared() && this.client.document(`${page.space}/${page.key}`);
-    this.follow();
-    if (!this.document) {
-      this.showNow();
-      this.panels.own.forms.replaceChildren();
-      this.shape = "";
+  /** Acts on the page's latest news: connects, adapts to new code, or retries a watch that has ended. */
+  follow(isDeployment) {
+    if (!declared() || page.news.refusal) return;
+    const isNew = !this.client;
+    if (isNew) {
+      this.forgetOutcome();
+      this.client = connect({ principal: this.who, warnUnsent: false });
+      this.client.subscribe(() => this.draw());
+      this.document = this.client.document(`${page.space}/${page.key}`);
     }
+    if (isNew || isDeployment) {
+      this.outcome.hidden = true;
+      this.panels.update();
+      this.panels.rows.clear();
+      this.mustLook = true;
+    }
+    if (formComesFirst()) return;
+    if (isDeployment || !this.subscriptions.length) this.subscribe();
+    else this.lookAgain();
   }
 
   /** Follows the document, with the events that the code has now. */
-  follow() {
-    for (const leave of this.hearing) leave();
-    this.hearing = [];
-    if (!this.document) return;
-    if (formComesFirst()) return this.take();
-    this.leave ??= this.document.subscribe(() => this.take());
-    this.hearing = Object.keys(declared()?.events ?? {}).map((name) => this.document.on(name, (value) => this.hear(name, value)));
+  subscribe() {
+    for (const leave of this.subscriptions) leave();
+    const { document } = this;
+    const events = Object.keys(declared().events).map((name) => document.on(name, (value) => this.hear(name, value)));
+    this.subscriptions = [...events, document.subscribe(() => this.take())];
   }
 
-  /** Something was done with the document: perhaps it exists now, or this principal may see it. */
+  /** Retries a watch that has ended, once for each change of any document, because another one's policy may now admit the principal. */
   lookAgain() {
-    if (!this.leave) this.follow();
-    else if (this.document.error && !formComesFirst()) this.document.subscribe(() => {})();
-  }
-
-  mark() {
-    const { status } = this.client;
-    const isLive = status === "connected";
-    this.live.textContent = page.step !== null ? "past" : isLive ? "live" : status;
-    this.live.className = `live${page.step !== null ? " past" : isLive ? "" : " off"}`;
+    const { documents } = page.news;
+    if (!this.document.error || this.retriedAt === documents) return;
+    this.retriedAt = documents;
+    this.document.subscribe(() => {})();
   }
 
   take() {
-    const { view } = this.document;
-    const error = this.document.error ?? (page.position && formComesFirst() ? { reason: "UNKNOWN_DOCUMENT" } : undefined);
-    this.state = { view: error ? null : view, ended: error };
-    if (error?.reason === "INVALID_ARGUMENTS") this.document.show((this.wanted = {})); // the new code does not have these views
-    this.own.hidden = !this.state.view || !declared().http.some(({ method, path }) => method === "GET" && path === "/");
-    this.own.href = `/${page.space}/${encodeURIComponent(page.key)}/?${query({ as: this.who })}`;
-    if (this.panels.update()) this.shape = this.askingShape = "";
-    if (page.step === null) this.showNow();
-    this.showForms();
-    this.showArguments();
+    if (this.document?.error?.reason !== "INVALID_ARGUMENTS") return this.draw();
+    this.wanted = {}; // a save has changed the views
+    this.mustLook = true;
+    this.document.show({}).catch(() => {}); // it is also the document's `error`
   }
 
   hear(name, value) {
     const { epoch, index } = this.document.position;
     this.events.prepend(make("span", { title: `at ${epoch}.${index}` }, `${name} `, JSON.stringify(value)));
     if (this.events.childElementCount > EVENTS_SHOWN_MAX) this.events.lastChild.remove();
-    this.events.hidden = false;
+  }
+
+  // What it shows
+
+  /** The current view, or the error that there is instead. It has neither while it is unknown. @returns {any} */
+  state() {
+    if (!this.document) return { ended: declared() && page.news?.refusal };
+    if (formComesFirst()) return { ended: this.client.error ?? { reason: "UNKNOWN_DOCUMENT" } };
+    const ended = this.client.error ?? this.document.error;
+    return ended ? { ended } : { view: this.document.view };
+  }
+
+  showThen(earlier) {
+    this.earlier = earlier;
+    this.draw();
+  }
+
+  draw() {
+    const now = this.state();
+    if (now.ended?.reason === "INVALID_ARGUMENTS") return; // `take` has asked for another view
+    if (now.view && this.wasEnded && this.outcome.classList.contains("bad")) this.outcome.hidden = true;
+    this.wasEnded = !!now.ended;
+    if (!now.view) this.events.replaceChildren();
+
+    const { view, ended } = this.earlier ?? now;
+    if (view) this.panels.showView(view, (this.earlier ?? page.news).tracebacks, !this.earlier);
+    else this.panels.showNotice(this.explain(ended), ended?.details?.frames);
+    for (const panel of this.panels.all) panel.view.classList.toggle("past", !!this.earlier);
+    this.drawHead(now.view);
+    if (page.isDown) return; // the forms stay, so that the user can read and copy the input
+    this.drawForms(now);
+    this.drawArguments(now.view);
+  }
+
+  /** Why there is no view. */
+  explain(ended) {
+    if (page.isDown) return "Not connected.";
+    if (page.code && !declared()) return "No code is deployed.";
+    if (!ended) return "Loading…";
+    if (ended.reason === "PERMISSION_DENIED") return `${this.who} may not see this document: ${ended.message}`;
+    if (!ABSENT.includes(ended.reason)) return `${ended.reason}: ${ended.message}`;
+    if (this.earlier) return "The document did not exist.";
+    return `The document “${page.key}” ${page.news.epoch ? "was deleted" : "does not exist yet"}: create it below.`;
+  }
+
+  drawHead(view) {
+    const { epoch, index } = this.document?.position ?? {};
+    const position = this.earlier?.position ?? (view && `${epoch}.${index}`);
+    say(this.position, position ? `at ${position}` : "");
+    this.element.setAttribute("aria-label", this.who);
+    this.own.hidden = !view || !declared().http.some(({ method, path }) => method === "GET" && path === "/");
+    this.own.href = `/${page.space}/${encodeURIComponent(page.key)}/?${query({ as: this.who })}`;
+
+    const status = this.client?.status ?? "not connected";
+    const connection = status === "connected" ? "live" : status;
+    say(this.live, this.earlier ? "past" : connection);
+    this.live.classList.toggle("past", !!this.earlier);
+    this.live.classList.toggle("off", connection !== "live");
+  }
+
+  drawForms({ view, ended }) {
+    const forms = [];
+    const offer = (name, title, description, act, isMain = false) => {
+      const id = JSON.stringify([page.space, name, isMain]);
+      forms.push({ name, ...this.forms.get(id, description, () => sending(this, title, description, act, isMain)) });
+    };
+    const { construct, channels, deletable, identifies } = declared() ?? {};
+    const isDenied = ended?.reason === "PERMISSION_DENIED";
+    if (view) {
+      for (const [name, one] of Object.entries(channels)) offer(name, name, one, (document, values) => document.send(name, values));
+      if (deletable) offer("-delete", "delete", {}, (document) => document.delete());
+    } else if (ended && this.document && !this.client.error && !isDenied && !page.news.exists) {
+      offer("-create", "Create the document", construct, (document, values) => document.create(values), true);
+    }
+    if (identifies && (view || isDenied)) offer("-identify", "identify", CLAIMS, (document, claims) => document.identify(claims), isDenied);
+
+    forms.sort((one, other) => other.hasFields - one.hasFields); // the buttons without fields share a line
+    this.panels.fill("forms", forms.map(({ name, element }) => [name, element]));
+  }
+
+  drawArguments(view) {
+    const members = view ? Object.entries({ ...declared().fields, ...declared().views }).filter(([, one]) => one.arguments) : [];
+    this.argumentForms = members.map(([name, one]) => {
+      const id = JSON.stringify([page.space, name, ARGUMENTS]);
+      return [name, this.forms.get(id, one.arguments, () => looking(this, name, one.arguments))];
+    });
+    this.panels.fill("looking", this.argumentForms.map(([name, { element }]) => [name, element]));
+    if (view && this.mustLook) this.look();
+  }
+
+  async refreshAsks() {
+    if (!this.document || !Object.keys(declared().answers).length) return this.showAsks([]);
+    const { document } = this;
+    // If this fails, the view or the page says why.
+    const { asks } = await ask(`/api/asks?${about([["as", this.who]])}`).catch(() => ({ asks: [[]] }));
+    if (document === this.document) this.showAsks(asks[0]);
   }
 
   showAsks(asks) {
-    page.shown = this;
-    const known = JSON.stringify(declared()?.answers);
-    if (known !== this.answers) this.waiting.clear();
-    this.answers = known;
-    const before = this.waiting;
-    this.waiting = new Map(asks.map((one) => [one.ask, before.get(one.ask) ?? answering(this, one)]));
-    this.asks.hidden = asks.length === 0;
-    for (const [id, element] of before) if (this.waiting.get(id) !== element) element.remove();
-    for (const element of this.waiting.values()) if (!element.isConnected) this.asks.append(element); // existing forms keep their input
+    const forms = asks.map((one) => this.answerForms.get(one.ask, declared().answers[one.handler], () => answering(this, one)));
+    this.answerForms.keepOnly(asks.map((one) => one.ask));
+    arrange(this.asks, forms.map(({ element }) => element));
   }
 
-  showArguments() {
-    const parts = Object.entries({ ...declared().fields, ...declared().views }).filter(([, one]) => one.arguments);
-    const shape = JSON.stringify(parts);
-    if (shape !== this.askingShape) {
-      this.askingShape = shape;
-      this.asking = parts.map(([name, one]) => asking(this, name, one.arguments));
-      for (const [{ looking }, made] of this.panels.group(this.asking.map((one) => [one.name, one.element]))) looking.replaceChildren(...made);
-    }
-    for (const { looking } of this.panels.all) looking.hidden = !looking.hasChildNodes() || !this.state.view;
-    const typing = this.asking.some((one) => one.element.contains(document.activeElement));
-    if (!typing) this.asking.forEach((one) => one.set(this.wanted[one.name]));
-  }
+  // What it does
 
+  /** Asks for the view with the arguments in the forms. */
   async look() {
+    this.mustLook = false;
+    const { document, subject } = this;
+    if (!document) return;
     try {
-      const given = this.asking.map((one) => [one.name, one.value()]).filter(([, values]) => Object.keys(values).length > 0);
-      const wanted = Object.fromEntries(given);
-      await this.document.show(wanted);
+      const given = await Promise.all(this.argumentForms.map(async ([name, form]) => [name, await form.value()]));
+      const wanted = Object.fromEntries(given.filter(([, values]) => Object.keys(values).length > 0));
+      if (JSON.stringify(wanted) !== JSON.stringify(this.wanted)) await document.show(wanted);
+      if (document !== this.document) return;
       this.wanted = wanted;
-      this.changed();
+      if (this.outcomeTitle === ARGUMENTS) this.outcome.hidden = true;
+      if (this.earlier) showPast();
     } catch (error) {
-      this.complain("arguments", error);
+      if (subject === this.subject) this.complain(ARGUMENTS, error);
     }
   }
 
-  showNow() {
-    const { view, ended } = this.state;
-    const { epoch, index } = this.document?.position ?? {};
-    this.position.textContent = view ? `at ${epoch}.${index}` : "";
-    this.show(view, ended, true);
-    this.mark();
-  }
-
-  showThen(then, position) {
-    this.position.textContent = `at ${position}`;
-    this.show(then.view, then.ended, false);
-    this.mark();
-  }
-
-  show(view, ended, isLive) {
-    page.shown = this;
-    this.panels.container.hidden = !view;
-    for (const panel of this.panels.all) panel.view.classList.toggle("past", !isLive);
-    if (!view) {
-      const absent = ended?.reason === "UNKNOWN_DOCUMENT" || ended?.reason === "DOCUMENT_DELETED";
-      this.panels.own.view.replaceChildren(make("p", { className: "quiet" }, absent ? `The document ${page.key} does not exist yet: create it below.` : ended ? `${ended.reason}: ${ended.message}` : "…"));
-      this.before = {};
-      return;
-    }
-    const first = Object.keys(this.before).length === 0;
-    const rows = [];
-    const now = {};
-    for (const [name, value] of Object.entries(view)) {
-      now[name] = JSON.stringify(value);
-      const changed = isLive && !first && now[name] !== this.before[name];
-      rows.push([name, [make("dt", {}, name), make("dd", { className: changed ? "changed" : "" }, show(value))]]);
-    }
-    this.before = now;
-    for (const [panel, made] of this.panels.group(rows)) panel.view.replaceChildren(make("dl", {}, ...made.flat()));
-  }
-
-  showForms() {
-    const { view, ended } = this.state;
-    const isDenied = ended?.reason === "PERMISSION_DENIED";
-    const shape = JSON.stringify([declared(), !view, isDenied]);
-    if ((!view && !ended) || shape === this.shape) return; // the forms keep their input
-    this.shape = shape;
-    const { construct, channels, deletable, identifies } = declared();
-    const identifying = identifies ? [form(this, "identify", CLAIMS, (claims) => this.document.identify(claims), isDenied)] : [];
-    if (!view) {
-      const creating = form(this, "Create the document", construct, (parameters) => this.document.create(parameters), true);
-      this.panels.own.forms.replaceChildren(...(isDenied && identifies ? identifying : [creating]));
-      return;
-    }
-    const named = Object.entries(channels).map(([name, one]) => [name, form(this, name, one, (parameters) => this.document.send(name, parameters))]);
-    named.push(...identifying.map((made) => ["-identify", made]));
-    if (deletable) named.push(["delete", form(this, "delete", {}, () => this.document.delete())]);
-    for (const [{ forms }, made] of this.panels.group(named)) {
-      const plain = made.filter((each) => each.className === "none-needed");
-      const rest = made.filter((each) => each.className !== "none-needed");
-      forms.replaceChildren(...rest, ...(plain.length ? [make("div", { className: "plain" }, ...plain)] : []));
+  /** Runs `act(document)` and shows its outcome. Resolves to whether it succeeded. */
+  async perform(title, act) {
+    const { document, subject } = this;
+    if (page.step !== null) goTo(null); // commands apply to the current state
+    this.tell(title, title, " …");
+    try {
+      if (!document) throw problem("NOT_CONNECTED", "nothing was sent");
+      const answer = await act(document);
+      if (subject === this.subject) this.tell(title, title, answer === undefined || answer === null ? " done" : ` returned ${JSON.stringify(answer)}`);
+      return true;
+    } catch (error) {
+      if (subject === this.subject) this.complain(title, error);
+      return false;
+    } finally {
+      page.hurry();
     }
   }
 
-  tell(title, answer) {
+  forgetOutcome() {
+    this.subject++;
+    this.outcome.hidden = true;
+    this.outcome.replaceChildren();
+  }
+
+  tell(title, heading, text) {
+    this.outcomeTitle = title;
     this.outcome.hidden = false;
     this.outcome.className = "outcome";
-    this.outcome.replaceChildren(make("strong", {}, title), answer === undefined || answer === null ? " done" : ` returned ${JSON.stringify(answer)}`);
+    this.outcome.replaceChildren(make("strong", {}, heading), text);
   }
 
   complain(title, error) {
-    const { frames } = error.details ?? {};
-    this.outcome.hidden = false;
-    this.outcome.className = "outcome bad";
-    this.outcome.replaceChildren(make("strong", {}, `${title}: ${error.name}`), ` ${error.message}`, ...(frames ? [make("pre", {}, frames)] : []));
+    this.tell(title, `${title}: ${error.name}`, ` ${error.message}`);
+    this.outcome.classList.add("bad");
+    if (error.details?.frames) this.outcome.append(make("pre", {}, error.details.frames));
   }
 }

@@ -17,7 +17,8 @@ DEPLOYING = [
     ROOT / "cli/space/deploy.py",
     ROOT / "cli/space/earlier_code.py",
     ROOT / "node/admin/spaces/deployments.py",
-    ROOT / "tools/devserver/development_node.py",
+    ROOT / "tools/devserver/deployer.py",
+    ROOT / "tools/devserver/save_check.py",
 ]
 """The modules that write the output of a deployment."""
 OTHER_SOURCES = [*ROOT.glob("documents/deploy/**/*.py"), *ROOT.glob("router/grpc/typed/*.py")]
