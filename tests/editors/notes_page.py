@@ -2,19 +2,31 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from tests.cli.project.npm import npm_in
 from tests.cli.project.pages import click
+from tests.cli.terminal import called
 from tests.tools.devserver.browser import Tab
 
 EDITOR = "document.querySelector('.tiptap').editor"
 LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"
 STATUS = "document.querySelector('[role=status]').textContent"
 TITLE = "document.querySelector('[aria-label=Title]')"
+QUESTION = "document.querySelector('[aria-label=Message]')"
 REPLY = "document.querySelector('li.assistant').textContent"
 CARET = "document.querySelector('.collaboration-carets__label').textContent"
 COPIES = "indexedDB.databases().then((all) => all.map(({ name }) => name).filter((name) => name.startsWith('my_notes ')))"
 LISTED = "document.querySelectorAll('nav > a').length"
 FINDS_NOTHING = "document.querySelector('nav').textContent.includes('No notes found')"
 IS_REPLYING = "document.querySelector('[role=log]').ariaBusy === 'true'"
+
+
+def notes_project(folder: Path) -> Path:
+    """Create a project from the template, and install its packages."""
+    assert called("new", "my_notes", "--template", "notes", cwd=folder).code == 0
+    npm_in(folder / "my_notes")("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    return folder / "my_notes"
 
 
 async def shared_link(tab: Tab, label: str) -> str:
@@ -29,8 +41,13 @@ async def new_note(tab: Tab, html: str) -> None:
     await tab.until(f"{STATUS} === 'Saved'")
 
 
+async def type_question(tab: Tab, question: str) -> None:
+    await tab.until(f"({QUESTION}.focus(), {QUESTION}.select(), true)")
+    await tab.call("Input.insertText", text=question)
+
+
 async def ask(tab: Tab, question: str) -> None:
-    await tab.until(f"document.querySelector('[name=text]').value = '{question}'")
+    await type_question(tab, question)
     await click(tab, "Ask")
 
 

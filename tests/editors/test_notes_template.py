@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -16,10 +15,11 @@ import pytest
 
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
-from tests.cli.project.npm import npm_in, vite_in
+from tests.cli.project.npm import vite_in
 from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, set_offline, use_phone, wait_for_page
 from tests.cli.terminal import called, environment, moot, until
 from tests.documents.typescript.project import needs_node
+from tests.editors.mock_model import ModelCall, model_variables
 from tests.editors.notes_page import (
     CARET,
     COPIES,
@@ -33,6 +33,7 @@ from tests.editors.notes_page import (
     TITLE,
     ask,
     new_note,
+    notes_project,
     reload,
     search,
     shared_link,
@@ -45,10 +46,7 @@ pytestmark = [pytest.mark.extended, needs_node, pytest.mark.skipif(CHROMIUM is N
 
 @pytest.fixture(scope="module")
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("notes")
-    assert called("new", "my_notes", "--template", "notes", cwd=folder).code == 0
-    npm_in(folder / "my_notes")("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
-    return folder / "my_notes"
+    return notes_project(tmp_path_factory.mktemp("notes"))
 
 
 @pytest.fixture
@@ -88,14 +86,14 @@ class Model:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            head = (await reader.readuntil(b"\r\n\r\n")).lower()
-            self.requests.append(json.loads(await reader.readexactly(int(head.split(b"content-length:")[1].split()[0]))))
-            writer.write(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nconnection: close\r\n\r\n")
+            call = await ModelCall.accept(reader, writer)
+            self.requests.append(call.request)
+            call.begin()
             while not self.finished.is_set() and not writer.is_closing():
                 self.words.append(f"w{len(self.words)} ")
-                writer.write(f"data: {json.dumps({'choices': [{'delta': {'content': self.words[-1]}}]})}\n\n".encode())
+                call.say(self.words[-1])
                 await asyncio.sleep(0.25)
-            writer.write(b"data: [DONE]\n\n")
+            call.finish()
         finally:
             writer.close()
 
@@ -111,13 +109,7 @@ async def assistant(project: Path, local: LocalCluster) -> AsyncIterator[Model]:
     """Run the project's workers against a mock model."""
     model = Model()
     async with await asyncio.start_server(model.serve, "127.0.0.1", 0) as server:
-        variables = environment(
-            MOOT_CLUSTER=str(local.folder),
-            OPENAI_MODEL="counter",
-            OPENAI_API_KEY="unused",
-            OPENAI_BASE_URL=f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/v1",
-            no_proxy="127.0.0.1",
-        )
+        variables = environment(MOOT_CLUSTER=str(local.folder), **model_variables(server))
         worker = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "cluster", "worker", ".", cwd=project, env=variables
         )
