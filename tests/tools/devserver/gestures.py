@@ -1,0 +1,81 @@
+"""What a user does to a page, as real input events: the browser hit-tests them and counts their clicks."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from tests.tools.devserver.browser import Tab
+
+PHONE = (390, 664)
+DESKTOP = (1280, 800)
+
+
+def query(selector: str) -> str:
+    """An expression for the first element that matches."""
+    return f"document.querySelector({json.dumps(selector)})"
+
+
+def button(label: str) -> str:
+    """An expression for the first enabled button whose text contains the label."""
+    return f"[...document.querySelectorAll('button:enabled')].find((each) => each.textContent.includes({json.dumps(label)}))"
+
+
+def shows(text: str) -> str:
+    """An expression for whether the page displays the text."""
+    return f"document.body.innerText.includes({json.dumps(text)})"
+
+
+async def resize(tab: Tab, size: tuple[int, int]) -> None:
+    width, height = size
+    await tab.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
+
+async def point_at(tab: Tab, element: str) -> tuple[float, float]:
+    """Wait for an element, scroll to it, and return its center."""
+    center = "(({ x, y, width, height }) => [x + width / 2, y + height / 2])"
+    x, y = await tab.until(f"({element}.scrollIntoView({{ block: 'nearest' }}), {center}({element}.getBoundingClientRect()))")
+    return x, y
+
+
+async def mouse(tab: Tab, point: tuple[float, float], *events: str, count: int = 1) -> None:
+    """Send mouse events, by default those of a click. count: 2 for the second click of a double click."""
+    x, y = point
+    for event in events or ("mousePressed", "mouseReleased"):
+        await tab.call("Input.dispatchMouseEvent", type=event, x=x, y=y, button="left", clickCount=count)
+
+
+async def tap(tab: Tab, element: str, count: int = 1) -> None:
+    await mouse(tab, await point_at(tab, element), count=count)
+
+
+async def enter_text(tab: Tab, selector: str, text: str) -> None:
+    """Paste text over the content of an input, and press Enter."""
+    await tab.until(f"({query(selector)}.focus(), {query(selector)}.select(), true)")
+    await tab.call("Input.insertText", text=text)
+    await tab.call("Input.dispatchKeyEvent", type="keyDown", key="Enter", windowsVirtualKeyCode=13, text="\r")
+
+
+async def is_on_screen(tab: Tab, element: str) -> bool:
+    """Whether all of an element is inside the window."""
+    inside = "({ top, left, bottom, right }) => top >= 0 && left >= 0 && bottom <= innerHeight && right <= innerWidth"
+    return bool(await tab.run(f"({inside})({element}.getBoundingClientRect())"))
+
+
+async def scrolls_sideways(tab: Tab) -> bool:
+    return bool(await tab.run("document.documentElement.scrollWidth > innerWidth"))
+
+
+@asynccontextmanager
+async def offline(tab: Tab) -> AsyncIterator[None]:
+    """Cut the network of one tab. The browser's emulation spares open WebSockets, so they close at their next use."""
+    unlimited = {"latency": 0, "downloadThroughput": -1, "uploadThroughput": -1}
+    await tab.run("window.realSend = WebSocket.prototype.send; WebSocket.prototype.send = function () { this.close(4001); }")
+    await tab.call("Network.enable")
+    await tab.call("Network.emulateNetworkConditions", offline=True, **unlimited)
+    try:
+        yield
+    finally:
+        await tab.run("WebSocket.prototype.send = realSend")
+        await tab.call("Network.emulateNetworkConditions", offline=False, **unlimited)
