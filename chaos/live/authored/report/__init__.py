@@ -73,14 +73,16 @@ def _file(package: str, name: str) -> str:
 
 
 def _verdict(record: LiveRecord) -> str:
-    return f"Failed: {record.violations[0].check}" if record.violations else "Passed"
+    if record.violations:
+        return f"Failed: {record.violations[0].check}"
+    return "Passed" if _worked(record) else "Inconclusive"
 
 
 def _headline(record: LiveRecord) -> str:
     """Summarize the first violation, or the success, in one line."""
     if record.violations:
         return record.violations[0].what.partition("\n")[0]
-    return "All checks passed." if _worked(record) else "No message took effect, so the result is inconclusive."
+    return "All checks passed." if _worked(record) else "No message took effect."
 
 
 def _worked(record: LiveRecord) -> bool:

@@ -13,6 +13,7 @@ from chaos.live.authored.record import FailedCheck, Fault, HandlerRun, LeaderCha
 from chaos.live.authored.report import page
 from chaos.live.authored.report.stats import longest_pause, rates
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.gestures import PHONE, resize, scrolls_sideways
 
 MARKUP = "</script><script>alert(1)</script><!-- \"' & \u202e \ud800"
 
@@ -108,8 +109,7 @@ def test_the_report_shows_the_failure_first() -> None:
 
 
 def test_a_run_in_which_nothing_happened_does_not_look_like_a_success() -> None:
-    assert "inconclusive" in page(record(calls=[]))
-    assert "inconclusive" not in page(record())
+    assert Outline(page(record(calls=[]))).texts[1:4] == ["!", "Inconclusive", "No message took effect."]
 
 
 def test_all_events_share_one_time_axis() -> None:
@@ -131,9 +131,9 @@ def test_the_longest_pause_is_measured_between_document_responses() -> None:
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
 async def test_details_are_accessible_by_pointer_and_keyboard(tmp_path: Path) -> None:
-    (tmp_path / "report.html").write_text(
-        page(record(MARKUP, ran=[], calls=[call(20, 21, text="one"), call(40, 50, text="two")]))
-    )
+    long = "long_name_" * 9
+    calls = [call(20, 21, text="one"), call(40, 50, text="two"), call(1, 2, text=long, actor=1)]
+    (tmp_path / "report.html").write_text(page(record(MARKUP, test=long, actors=[MARKUP, long], ran=[], calls=calls)))
     async with browsing((tmp_path / "report.html").as_uri(), tmp_path, ready="document.querySelector('.ticks b')") as tab:
         actor = "document.querySelectorAll('[data-row]')[2]"
         await tab.run(f"{actor}.scrollIntoView()")
@@ -148,4 +148,8 @@ async def test_details_are_accessible_by_pointer_and_keyboard(tmp_path: Path) ->
 
         await tab.run("document.querySelector('.tools button').click()")
         assert await tab.run("document.querySelector('svg').getAttribute('viewBox')") == "15 0 30 16"
+
+        await resize(tab, PHONE)
+        assert not await scrolls_sideways(tab)
+        assert await tab.run("[...document.querySelectorAll('.who, th')].every((name) => name.scrollWidth <= name.clientWidth)")
         assert tab.complaints == []

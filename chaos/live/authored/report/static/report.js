@@ -44,7 +44,8 @@ function show({ plot, bars }, number) {
   place(chosen, began, ended);
   const row = plot.getBoundingClientRect(), bar = chosen.getBoundingClientRect();
   tip.style.left = `${Math.max(8, Math.min(Math.max(bar.left, row.left), document.documentElement.clientWidth - tip.offsetWidth - 8))}px`;
-  tip.style.top = `${row.bottom + tip.offsetHeight + 8 < window.innerHeight ? row.bottom + 4 : row.top - tip.offsetHeight - 4}px`;
+  const top = row.bottom + tip.offsetHeight + 8 < window.innerHeight ? row.bottom + 4 : row.top - tip.offsetHeight - 4;
+  tip.style.top = `${window.scrollY + top}px`; // it scrolls with its row
 }
 
 const nearness = () => (span * 8) / ticks.clientWidth; // 8 pixels
