@@ -34,6 +34,7 @@ class HouseBot:
     def __init__(self, client: Client) -> None:
         self._client = client
         self.game = 0
+        self._starting = asyncio.Lock()
         self._playing: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
@@ -58,10 +59,11 @@ class HouseBot:
 
     async def next_game(self, over: int) -> None:
         """Start the game that follows game number `over`, unless it has already been started."""
-        if over != self.game:
-            return
-        self.game += 1
-        await self._client.create(CARDS, str(self.game))
+        async with self._starting:
+            if over != self.game:
+                return
+            await self._client.create(CARDS, str(over + 1))
+            self.game = over + 1  # only now, because pages watch the game as soon as they learn its number
         if self._playing is not None:
             self._playing.cancel()
         self._playing = asyncio.create_task(self._play(str(self.game)))

@@ -41,10 +41,9 @@ class NodeSupervisor:
 
     def state(self) -> list[dict[str, Any]]:
         """Return the status of each node for the page."""
-        return [
-            {"name": node.node_id, "leads": node.node_id == self._leader, "away": node.node_id == self._away}
-            for node in self._live.nodes
-        ]
+        up = {node.node_id for node in self._live.running()} - {self._away}
+        names = [node.node_id for node in self._live.nodes]
+        return [{"name": name, "leads": name == self._leader, "away": name not in up} for name in names]
 
     async def kill_leader(self) -> Failover:
         """Kill the documents' leader. Raises Unavailable while a node is down, because the others are needed for a quorum."""

@@ -1,14 +1,15 @@
 // The game of cards. Each game is a document of its own.
 
-import { ask, element, nameOf, paint, tell } from "./guest.js";
+import { ask, element, find, nameOf, paint } from "./guest.js";
 
 const SIGNS = { clubs: "♣", diamonds: "♦", hearts: "♥", spades: "♠" };
 const FACES = { jack: "J", queen: "Q", king: "K", ace: "A" };
 const RANKS = ["2", "3", "4", "5", "6", "7", "8", "9", "10", "jack", "queen", "king", "ace"];
 const PATIENCE_MS = 25_000; // then the others may begin another game
 
-const find = (selector) => document.querySelector(selector);
 const [table, players, stock, top, turn, moves, hand] = ["#cards", "#players", "#stock", "#top", "#turn", "#moves", "#hand"].map(find);
+const problem = find("#cards .wrong");
+const NO_GAME = { players: [], hands: {}, top: null };
 
 /** Returns what follows another game. */
 export function startCards(client) {
@@ -18,28 +19,33 @@ export function startCards(client) {
   let calling; // an eight that waits for a suit
   let isSending = false;
   let me = "";
-  let lastTurn;
+  let lastStage;
   let isLate = false; // somebody has thought for too long
   let thinking;
   let isAway = false; // the keyboard waits for the next turn
   let wins = {};
 
-  const send = (channel, parameters) => {
+  const attempt = async (call) => {
     calling = undefined;
     isSending = true;
+    problem.textContent = "";
     draw();
-    game.send(channel, parameters).catch((error) => tell(error.message)).finally(() => ((isSending = false), draw()));
+    await call().catch((error) => (problem.textContent = error.message));
+    isSending = false;
+    draw();
   };
+  const send = (channel, parameters) => attempt(() => game.send(channel, parameters));
 
   const draw = () => {
-    const view = game.view;
-    if (!view) return;
+    const view = game.view ?? NO_GAME;
     const now = view.players[view.turn % view.players.length];
     const isOn = view.top !== null && !view.winner;
     const isMine = isOn && now === me;
     const hadFocus = table.contains(document.activeElement);
-    if (lastTurn !== view.turn) {
-      lastTurn = view.turn;
+    const stage = `${number} ${isOn} ${view.turn}`;
+    if (lastStage !== stage) {
+      lastStage = stage;
+      problem.textContent = "";
       isLate = false;
       clearTimeout(thinking);
       thinking = setTimeout(() => ((isLate = true), draw()), PATIENCE_MS);
@@ -60,7 +66,7 @@ export function startCards(client) {
     const own = Object.values(view.hands).map(({ card }) => card);
     own.sort((one, other) => one.suit.localeCompare(other.suit) || RANKS.indexOf(one.rank) - RANKS.indexOf(other.rank));
     const fits = ({ rank, suit }) => rank === "8" || rank === view.top.rank || suit === view.suit;
-    hand.replaceChildren(...own.map((card) => {
+    fill(hand, own.map((card) => {
       const button = face(card, "button");
       button.disabled = !isMine || isSending || !fits(card);
       button.onclick = () => {
@@ -74,7 +80,7 @@ export function startCards(client) {
     stock.disabled = !isMine || isSending;
     stock.classList.toggle("wanted", isMine && !own.some(fits));
     turn.textContent = told(view, now, isMine, own.some(fits));
-    moves.replaceChildren(...choices(view, now, isOn));
+    fill(moves, choices(view, now, isOn));
     refocus(hadFocus);
   };
 
@@ -89,6 +95,7 @@ export function startCards(client) {
   };
 
   const told = (view, now, isMine, canPlay) => {
+    if (view === NO_GAME) return game.error?.message ?? "Loading the game…";
     if (view.winner) return view.winner === me ? "You won!" : `${nameOf(view.winner)} won.`;
     if (!view.top) return view.players.includes(me) ? "Deal when all players have joined." : "Match the suit or the rank. Eights are wild. The first player with no cards left wins.";
     if (isMine) return calling ? "Choose a suit" : canPlay ? "Your turn" : "No playable card: draw one";
@@ -96,13 +103,14 @@ export function startCards(client) {
   };
 
   const choices = (view, now, isOn) => {
-    const made = (textContent, onclick, className = "main") => element("button", { textContent, onclick, className });
+    const made = (textContent, onclick, className = "main") => element("button", { textContent, onclick, className, disabled: isSending });
+    if (view === NO_GAME) return [];
     if (calling) return Object.entries(SIGNS).map(([suit, sign]) => {
       const button = made(`${sign}\ufe0e`, () => send("play", { ...calling, call: suit }), `suit ${colour(suit)}`);
       button.ariaLabel = suit;
       return button;
     });
-    const next = () => ask("/api/game", { over: number }).then(({ game }) => follow(game), (error) => tell(error.message));
+    const next = () => attempt(() => ask("/api/game", { over: number }).then(({ game }) => follow(game)));
     if (view.winner) return [made("Play again", next)];
     if (isOn) return isLate && now !== me ? [made("Start a new game", next, "")] : [];
     if (!view.players.includes(me)) return [made("Join the game", () => send("sit"))];
@@ -110,11 +118,11 @@ export function startCards(client) {
   };
 
   const follow = (wanted) => {
-    if (wanted === number) return;
+    if (wanted <= number) return; // responses can arrive out of order
     const wasThere = game?.view?.players.includes(me);
     end();
     number = wanted;
-    calling = lastTurn = undefined;
+    calling = undefined;
     game = client.document(`cards/${wanted}`);
     let winner;
     end = game.subscribe((view) => {
@@ -136,11 +144,17 @@ export function startCards(client) {
   stock.onclick = () => send("draw");
   hand.onkeydown = ({ key }) => {
     const way = { ArrowLeft: "previousElementSibling", ArrowRight: "nextElementSibling" }[key];
-    let next = way && document.activeElement[way];
+    let next = way && document.activeElement?.[way];
     while (next?.disabled) next = next[way];
     next?.focus();
   };
   return follow;
+}
+
+/** Keeps buttons that have not changed, because replacing one while it is pressed swallows the click. */
+function fill(parent, buttons) {
+  const isSame = buttons.length === parent.children.length && buttons.every((button, at) => button.isEqualNode(parent.children[at]));
+  if (!isSame) parent.replaceChildren(...buttons);
 }
 
 const colour = (suit) => (suit === "hearts" || suit === "diamonds" ? "red" : "black");

@@ -14,13 +14,16 @@ export const suggested = () => kept.name ?? NAMES[Math.floor(Math.random() * NAM
 /** Comes in under a name. */
 export function enter(name) {
   kept.name = name;
-  return connect({ token, warnUnsent: false });
+  return connect({ token });
 }
 
-/** Asks the program that owns the nodes. */
-export async function ask(path, body) {
+/** Calls the API of `moot play`, with a POST if there is a body. */
+export async function ask(path, body, signal) {
   const headers = { "content-type": "application/json", authorization: `Bearer ${token()}` };
-  const answer = await fetch(path, body && { method: "POST", headers, body: JSON.stringify(body) });
+  const request = body ? { method: "POST", headers, body: JSON.stringify(body), signal } : { signal };
+  const answer = await fetch(path, request).catch(() => {
+    throw new Error("moot play does not respond.");
+  });
   const told = await answer.json();
   if (!answer.ok) throw new Error(told.error.message);
   return told;
@@ -38,6 +41,9 @@ export function paint(target, principal) {
   return target;
 }
 
+export const find = (selector) => document.querySelector(selector);
+
+/** @type {(name: string, properties?: Record<string, any>) => any} */
 export function element(name, { children = [], ...properties } = {}) {
   const made = Object.assign(document.createElement(name), properties);
   made.append(...children);
@@ -47,7 +53,7 @@ export function element(name, { children = [], ...properties } = {}) {
 let hiding;
 /** Shows everybody's news for a moment. */
 export function tell(text) {
-  const news = document.querySelector("#news");
+  const news = find("#news");
   news.textContent = text;
   news.classList.add("shown");
   clearTimeout(hiding);

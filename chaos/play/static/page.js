@@ -1,20 +1,21 @@
 // The door, and the parts of the page.
 
-import { enter, isKnown, suggested, tell } from "./guest.js";
+import { enter, find, isKnown, suggested, tell } from "./guest.js";
 import { startCards } from "./cards.js";
 import { startNodes } from "./nodes.js";
 import { startTalk } from "./talk.js";
 import { startWriting } from "./write.js";
 
-const door = document.querySelector("#door");
-const main = document.querySelector("main");
-const parts = [...document.querySelectorAll("nav button")];
+const door = find("#door");
+const main = find("main");
+const parts = [...find("nav").children];
 
 function comeIn(name) {
   const client = enter(name);
   client.subscribe(() => {
-    if (client.status === "refused") ask(client.error.message);
-    if (client.status === "offline") tell("You are offline. Your changes will be sent when you reconnect.");
+    document.body.dataset.status = client.status;
+    find("#status").textContent = client.status === "connected" && client.saved ? "Connected" : client.statusText;
+    if (client.status === "refused" && !door.open) ask(client.error?.message);
   });
   const follow = startCards(client);
   startTalk(client);
@@ -50,16 +51,22 @@ for (const button of parts) button.onclick = () => show(button.dataset.part);
 show("cards");
 new MutationObserver(() => {
   if (main.dataset.shown !== "talk") parts.find((button) => button.dataset.part === "talk").classList.add("news");
-}).observe(document.querySelector("#messages"), { childList: true });
+}).observe(find("#messages"), { childList: true });
 
-document.querySelector("#invite").onclick = async () => {
+find("#invite").onclick = async () => {
+  const isLocal = ["127.0.0.1", "localhost"].includes(location.hostname);
+  const advice = isLocal ? "Open it in another window. Friends need the link that moot play --lan prints." : "Send it to a friend.";
   try {
     await navigator.clipboard.writeText(location.href);
-    tell("Link copied. Open it in another window, or send it to a friend.");
+    tell(`Link copied. ${advice}`);
   } catch {
-    tell(`Share this link: ${location.href}`); // browsers copy only on secure pages
+    tell(`Copy this page's address. ${advice}`); // browsers copy only on secure pages
   }
 };
+
+// The second click of a double click would press whichever button has replaced the first.
+addEventListener("click", (event) => event.detail > 1 && event.stopPropagation(), { capture: true });
+addEventListener("hashchange", () => location.reload()); // the access code
 
 if (isKnown()) comeIn(suggested());
 else ask();

@@ -1,10 +1,9 @@
 // The lobby: who is here, and what is said. Who has the page open has a seat in the document `lobby/play`.
 
-import { element, isHouse, nameOf, paint, tell } from "./guest.js";
+import { element, find, isHouse, nameOf, paint, tell } from "./guest.js";
 
-const people = document.querySelector("#people");
-const messages = document.querySelector("#messages");
-const form = document.querySelector("#say");
+const [people, messages, unsent, form, problem] = ["#people", "#messages", "#unsent", "#say", "#talk .wrong"].map(find);
+const input = form.querySelector("input");
 
 export function startTalk(client) {
   const lobby = client.document("lobby/play");
@@ -13,12 +12,14 @@ export function startTalk(client) {
   let isNew = false;
 
   lobby.subscribe((view) => {
-    const seats = Object.values(view?.seats ?? {});
-    const whos = [...new Set(seats.map(({ who }) => who))];
+    if (lobby.error) {
+      const reason = lobby.error.name === "Full" ? "The lobby is full. Reload the page to try again." : lobby.error.message;
+      return people.replaceChildren(element("li", { textContent: reason }));
+    }
+    const whos = [...new Set(Object.values(view?.seats ?? {}).map(({ who }) => who))];
     people.replaceChildren(
       ...whos.map((who) => paint(element("li", { textContent: who === client.principal ? `${nameOf(who)} (you)` : nameOf(who) }), who)),
     );
-    if (lobby.error) tell(lobby.error.name === "Full" ? "The lobby is full." : lobby.error.message);
   });
 
   chat.subscribe((view) => {
@@ -43,11 +44,22 @@ export function startTalk(client) {
     if (atEnd) messages.scrollTop = messages.scrollHeight;
   });
 
-  form.onsubmit = (event) => {
+  new ResizeObserver(() => (messages.scrollTop = messages.scrollHeight)).observe(messages); // a hidden list cannot scroll
+
+  input.oninput = () => (problem.textContent = "");
+  form.onsubmit = async (event) => {
     event.preventDefault();
-    const input = form.querySelector("input");
-    const text = input.value.trim();
-    if (text) chat.send("say", { text }).catch((error) => tell(error.message));
-    input.value = "";
+    const text = input.value;
+    if (!text.trim()) return;
+    const waiting = element("li", { textContent: `Sending: ${text}` });
+    unsent.append(waiting);
+    input.value = problem.textContent = "";
+    try {
+      await chat.send("say", { text });
+    } catch (error) {
+      input.value = input.value ? `${input.value} ${text}` : text;
+      problem.textContent = `Not sent: ${error.message}`;
+    }
+    waiting.remove();
   };
 }

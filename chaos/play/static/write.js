@@ -1,18 +1,19 @@
 // One text that everybody edits, with the cursors of the others. Their offsets are code points, those of the page UTF-16.
 
 import { bindText } from "/-/moot.js";
-import { element, nameOf, paint } from "./guest.js";
+import { element, find, nameOf, paint } from "./guest.js";
 
-const area = document.querySelector("#write textarea");
-const layer = document.querySelector("#carets");
-const copy = document.querySelector("#copy");
+const [area, layer, copy, problem] = ["#write textarea", "#carets", "#copy", "#write .wrong"].map(find);
 
 export function startWriting(client) {
   const page = client.document("cursors/play");
   const carets = new Map();
-  bindText(area, page.text("body"));
+  const text = page.text("body");
+  bindText(area, text);
 
   const draw = () => {
+    const error = text.error ?? page.error;
+    problem.textContent = error ? `Editing has stopped: ${error.message}. Copy your text, and reload the page.` : "";
     copy.textContent = `${area.value}\u200b`;
     copy.style.width = `${area.clientWidth}px`; // without the scroll bar
     layer.scrollTop = area.scrollTop;
@@ -36,6 +37,7 @@ export function startWriting(client) {
   const drawSoon = () => (drawing ||= requestAnimationFrame(() => ((drawing = 0), draw())));
 
   page.subscribe(drawSoon);
+  client.subscribe(drawSoon); // a refused edit does not change the view
   area.addEventListener("input", drawSoon);
   area.addEventListener("scroll", drawSoon);
   new ResizeObserver(drawSoon).observe(area);
@@ -63,5 +65,8 @@ function place(caret, at) {
   caret.style.transform = moved;
   caret.style.height = `${height}px`;
   caret.classList.toggle("low", top - origin.top < height);
-  for (const animation of caret.getAnimations({ subtree: true })) animation.cancel(), animation.play(); // shows the name again
+  for (const animation of caret.getAnimations({ subtree: true })) {
+    animation.cancel();
+    animation.play(); // shows the name again
+  }
 }

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from websockets.asyncio.client import connect
@@ -22,20 +23,36 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from chaos.play import server
 from chaos.play.guests import Guests, name_of
-from chaos.play.house import HOUSE, move
+from chaos.play.house import HOUSE, HouseBot, move
 from cluster.cli.local import play
-from cluster.errors import Unauthenticated
+from cluster.errors import Unauthenticated, Unavailable
 from cluster.examples.cards import Cards
 from cluster.foundation.session.identity import new_identity
 from cluster.router import http_server
 from cluster.router.http.guard import Site
 from tests.cli.terminal import environment
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.gestures import (
+    DESKTOP,
+    PHONE,
+    button,
+    enter_text,
+    is_on_screen,
+    mouse,
+    offline,
+    point_at,
+    query,
+    resize,
+    shows,
+    tap,
+)
 
 SECRET = "0123456789abcdef"
 NAMES = ("Ann", "Ben")
+WIDE = "W" * 20
 AREA = "document.querySelector('#write textarea')"
 LINES = "document.querySelector('#messages').textContent"
+NEXT_GAME = """import("/guest.js").then(async ({ ask }) => ask("/api/game", { over: (await ask("/api/play")).game }))"""
 WIN = """(async () => {
   const { connect } = await import("/-/moot.js");
   const seats = [sessionStorage, { secret: "0123456789abcdef", name: "Idle" }].map(({ secret, name }) =>
@@ -58,21 +75,90 @@ WIN = """(async () => {
 """Ann plays on the side with somebody who never lays a card, until she has won."""
 
 
-@pytest.fixture(scope="module", name="url")
-def running_play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of its page, as it is printed."""
+@pytest.fixture(scope="module", name="process")
+def running_play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[subprocess.Popen[str]]:
     command = [sys.executable, "-m", "cluster", "play", "--no-browser", "--json", "--port", "0"]
     with subprocess.Popen(
         command, cwd=tmp_path_factory.mktemp("play"), env=environment(), stdout=subprocess.PIPE, text=True
     ) as running:
         try:
-            assert running.stdout is not None
-            (url,) = json.loads(running.stdout.readline())["urls"]
-            yield url
+            yield running
         finally:
             running.send_signal(signal.SIGINT)
             code = running.wait(timeout=60)
     assert code == 0
+
+
+@pytest.fixture(scope="module")
+def url(process: subprocess.Popen[str]) -> str:
+    """The address of the page, as it is printed."""
+    assert process.stdout is not None
+    (printed,) = json.loads(process.stdout.readline())["urls"]
+    return printed
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+async def test_the_page_tells_the_truth_and_keeps_input(url: str, process: subprocess.Popen[str], tmp_path: Path) -> None:
+    async with browsing(url, tmp_path, ready="document.querySelector('#door').open") as ann:
+        ben = await ann.another(url)
+        await enter(ann, "Ann")
+        await enter(ben, WIDE)
+        await check_that_each_click_does_one_thing(ann, ben)
+        assert await ann.run(f"{query('#people')}.scrollWidth === {query('#people')}.clientWidth"), "a long name wraps"
+        await check_that_messages_wait_for_the_network(ann, ben)
+        await check_that_a_suspended_command_has_no_healthy_nodes(ann, process)
+        await check_that_refused_input_is_kept(ann)
+        assert ann.complaints + ben.complaints == []
+        await ann.run(NEXT_GAME)  # other tests start from an empty table
+
+
+async def check_that_each_click_does_one_thing(ann: Tab, ben: Tab) -> None:
+    held = await point_at(ben, button("Join the game"))
+    await mouse(ben, held, "mousePressed")
+    await tap(ann, button("Join the game"))
+    await tap(ann, button("Deal"), count=2)
+    await ben.until(f"{query('#players')}.textContent.includes('Ann')")
+    await mouse(ben, held, "mouseReleased")
+    await ben.until(button("Deal"))
+    await ann.run("location.reload()")
+    await ann.until(f"{query('#players')}.textContent.includes('{WIDE}') && {button('Deal')}")
+
+
+async def check_that_messages_wait_for_the_network(ann: Tab, ben: Tab) -> None:
+    async with offline(ann):
+        await enter_text(ann, "#say input", "from the tunnel")
+        await ann.until(f"{shows('Offline (unsaved changes)')} && {shows('Sending: from the tunnel')}")
+        assert not await ann.run(f"{query('#people')}.checkVisibility()")
+    await ben.until(f"{LINES}.includes('from the tunnel')")
+    await ann.until(f"{shows('Connected')} && !{shows('Sending')}")
+
+
+async def check_that_a_suspended_command_has_no_healthy_nodes(ann: Tab, process: subprocess.Popen[str]) -> None:
+    process.send_signal(signal.SIGSTOP)
+    try:
+        await ann.until(f"{shows('moot play has stopped')} && !{query('#nodes .leads, #nodes .follows, #kill:enabled')}")
+    finally:
+        process.send_signal(signal.SIGCONT)
+    await ann.until(f"{query('#nodes .leads')} && {shows('Connected')}")
+
+
+async def check_that_refused_input_is_kept(ann: Tab) -> None:
+    await resize(ann, PHONE)
+    assert await is_on_screen(ann, query("main"))
+    await tap(ann, query("nav [data-part=talk]"))
+    await enter_text(ann, "#say input", "x" * 600)
+    assert await ann.run(f"{query('#say input')}.value.length") == 600
+    await ann.run(f"{query('#say input')}.removeAttribute('pattern')")  # so that the message is refused later
+    await ann.run(f"{query('#say input')}.value = ' '.repeat(1_200_000) + 'x', {query('#say')}.requestSubmit()")
+    await ann.until(shows("Not sent"))
+    assert await is_on_screen(ann, query("#talk .wrong"))
+    assert await ann.run(f"{query('#say input')}.value.length") == 1_200_001
+    await enter_text(ann, "#say input", "shorter")
+    await ann.until(f"{LINES}.includes('shorter') && !{shows('Not sent')}")
+
+    await tap(ann, query("nav [data-part=write]"))
+    await ann.run(f"{AREA}.value = ' '.repeat(1_200_000), {AREA}.dispatchEvent(new Event('input'))")
+    await ann.until(f"{query('#write .wrong')}.textContent.includes('Editing has stopped')")
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
@@ -84,8 +170,9 @@ async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path
             await enter(tab, name)
         await use(tabs, "before")
         for tab in tabs:
-            await press(tab, "Join the game")
-        await press(ann, "Deal")
+            await tap(tab, button("Join the game"))
+        await ann.until(f"{query('#players')}.textContent.includes('Ben')")
+        await tap(ann, button("Deal"))
         for tab in tabs:
             await tab.until("document.querySelectorAll('#hand .card').length === 5")
 
@@ -110,17 +197,11 @@ async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path
 
 
 async def enter(tab: Tab, name: str) -> None:
-    await tab.call("Emulation.setDeviceMetricsOverride", width=1440, height=900, deviceScaleFactor=1, mobile=False)
+    await resize(tab, DESKTOP)
     await tab.until("document.querySelector('#door').open")
     await tab.run(f"document.querySelector('#door input').value = {json.dumps(name)}")
     await tab.run("document.querySelector('#door .main').click()")
     await tab.until(f"{LINES} && {AREA}.readOnly === false")
-
-
-async def press(tab: Tab, name: str) -> None:
-    button = f"[...document.querySelectorAll('#moves button')].find((each) => each.textContent === {json.dumps(name)})"
-    await tab.until(f"{button} !== undefined")
-    await tab.run(f"{button}.click()")
 
 
 async def use(tabs: tuple[Tab, Tab], when: str) -> None:
@@ -245,6 +326,14 @@ async def test_a_client_that_never_sends_the_code_is_disconnected(monkeypatch: p
         serving.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await serving
+
+
+async def test_a_game_is_announced_only_once_it_exists() -> None:
+    client = Mock(create=AsyncMock(side_effect=Unavailable("no leader")))
+    house = HouseBot(client)
+    with pytest.raises(Unavailable):
+        await house.next_game(0)
+    assert house.game == 0
 
 
 def test_a_name_alone_cannot_impersonate_another_guest() -> None:
