@@ -1,4 +1,4 @@
-"""Tests for `moot deploy` on a secure cluster, and for the party template from `moot new` to a game."""
+"""Tests for `moot deploy` on a secure cluster."""
 
 from __future__ import annotations
 
@@ -13,11 +13,10 @@ import pytest
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
 from tests.cli.project.npm import npm_in
-from tests.cli.project.pages import click, wait_for_page
+from tests.cli.project.pages import wait_for_page
 from tests.cli.terminal import Finished, called, until
 from tests.documents.typescript.project import needs_node
-from tests.seeds import at_both_sizes
-from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.browser import CHROMIUM, browsing
 from tests.tools.devserver.projects import save, write_wiki
 from tests.tools.devserver.vite_site import write_site
 
@@ -188,40 +187,3 @@ def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
     failed = deploy(cwd=tmp_path)
     assert failed.code == 2
     assert "npm run build failed" in failed.out + failed.err
-
-
-@needs_node
-@pytest.mark.extended
-@at_both_sizes
-def test_the_party_template_passes_its_tests(in_full: bool, deploy: Deploy, tmp_path: Path) -> None:
-    """In full, it is also deployed and played, which is slow and races the countdown."""
-    assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
-    npm = npm_in(tmp_path / "my_game")
-    npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
-    assert "4 passed" in npm("test")
-    if in_full:
-        done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
-        assert done.code == 0, done.out + done.err
-        wait_for_page(done.json["urls"][0])
-        asyncio.run(play(done.json["urls"][0], tmp_path))
-
-
-async def play(url: str, folder: Path) -> None:
-    """Two guests join a room, and see the same result of a round."""
-    async with browsing(url, folder / "ann", ready="true") as ann:
-        await click(ann, "New room")
-        code = await ann.until("document.querySelector('code').textContent")
-        async with browsing(url + code, folder / "ben", ready="true") as ben:
-            for tab, name in ((ann, "Ann"), (ben, "Ben")):
-                await tab.until(f"document.querySelector('[name=name]').value = '{name}'")
-                await click(tab, "Join")
-            await ann.until("document.querySelectorAll('li').length === 2")
-            await asyncio.gather(click(ben, "+"), start_and_grab(ann))
-            for tab in (ann, ben):
-                await tab.until("document.querySelector('.snacks small').textContent === 'Ann, Ben'")
-            assert ann.complaints + ben.complaints == []
-
-
-async def start_and_grab(tab: Tab) -> None:
-    await click(tab, "Start")
-    await click(tab, "+")

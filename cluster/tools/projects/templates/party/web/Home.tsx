@@ -1,6 +1,7 @@
 import { Refused } from "moot-client";
+import { useAttempt } from "moot-client/react";
 
-import { roomOf, useAttempt } from "./client";
+import { codeOf, roomOf } from "./client";
 
 const LETTERS = "BCDFGHJKLMNPQRSTVWXZ"; // no vowels, so no words
 
@@ -21,9 +22,9 @@ export function Home() {
     <section>
       <p className="hero" aria-hidden>🍩🍕🥨</p>
       <p>Grab a snack in secret. If somebody else grabs it too, you both go hungry.</p>
-      <button onClick={() => attempt(openRoom())}>New room</button>
-      <form action={(form) => location.assign(`/${form.get("code")}`)}>
-        <input name="code" aria-label="Room code" placeholder="Room code" pattern="[A-Za-z]{5}" autoComplete="off" required />
+      <button onClick={() => attempt(openRoom)}>New room</button>
+      <form action={(form) => location.assign(`/${codeOf(form.get("code") as string)}`)}>
+        <input name="code" aria-label="Room code" placeholder="Room code" pattern="\W*([A-Za-z]\W*){5}" title="Five letters" autoComplete="off" required />
         <button>Enter</button>
       </form>
       <p role="alert">{problem}</p>
