@@ -10,11 +10,12 @@ Invariant: tracking costs no steps and changes no value, so it cannot affect a c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+from cluster.documents.guards.earlier_state import current_version
 from cluster.documents.state.node import Node
 from cluster.documents.state.record_redaction import Policy
 from cluster.documents.state.values.record import Record, record_type_of
@@ -61,26 +62,48 @@ class _Origin(NamedTuple):
         """Return the guards of both places."""
         return _Origin(tuple(dict.fromkeys(self.checks + other.checks)), self.rows or other.rows)
 
+    def with_version(self, version: Record, row: Record) -> _Origin:
+        """Return these guards, with each policy that judges a row judging a version of it too."""
+        own = [Check(check.policy, check.field, version) for check in self.checks if check.subject is row]
+        return _Origin((*self.checks, *own), self.rows)
+
 
 class Origins:
     """The origins of the values in one command or read.
 
     private: the names of the private fields of the document.
+    may_write: whether the run is a command, in which a row can change after it was copied.
     """
 
-    __slots__ = ("_guards", "_noted", "private")
+    __slots__ = ("_guards", "_may_write", "_noted", "private")
 
-    def __init__(self, guards: Mapping[str, FieldGuard], private: Collection[str]) -> None:
+    def __init__(self, guards: Mapping[str, FieldGuard], private: Collection[str], *, may_write: bool) -> None:
         self._guards = guards
         self.private = private
+        self._may_write = may_write
         self._noted: dict[int, tuple[object, _Origin]] = {}
         """By the value's id. An entry references its value, so that the id is not reused."""
 
-    def note(self, copy: object, original: object) -> None:
-        """Give a copy the origin of its original. Either may be a plain list or dict."""
+    def note(self, value: object, original: object) -> None:
+        """Give a value the origin of another. Either may be a plain list or dict."""
         origin = self._origin_of(original)
         if origin is not None:
-            self._noted[id(copy)] = copy, origin
+            self._noted[id(value)] = value, origin
+
+    def note_copy(self, copy: object, original: object) -> None:
+        """Like `note`, for a copy that is being made. The policy of a copied row must also admit the row as it is now."""
+        origin = self._origin_of(original)
+        if origin is None:
+            return
+        if self._may_write and isinstance(original, Record) and any(check.subject is original for check in origin.checks):
+            origin = origin.with_version(current_version(original), original)
+        self._noted[id(copy)] = copy, origin
+
+    def note_as_row(self, record: Record, tables: Iterable[str]) -> None:
+        """Guard a record as if it were a row of each of these guarded tables."""
+        guards = [self._guards[name] for name in tables]
+        checks = [Check(guard.policy, guard.field, record if guard.by_row else None) for guard in guards]
+        self._noted[id(record)] = record, _Origin(tuple(checks))
 
     def note_leaving(self, value: Node) -> None:
         """Record the origin of a value that is about to leave its place. It keeps those of its earlier places too."""
@@ -90,9 +113,7 @@ class Origins:
 
     def note_version(self, version: Record, row: Record) -> None:
         """Give an earlier version of a row the row's origin. The row's policy must admit both."""
-        checks = self.checks_of(row)
-        own = [Check(check.policy, check.field, version) for check in checks if check.subject is row]
-        self._noted[id(version)] = version, _Origin((*checks, *own))
+        self._noted[id(version)] = version, _Origin(self.checks_of(row)).with_version(version, row)
 
     def checks_of(self, value: object) -> tuple[Check, ...]:
         """Return the checks that guard a value."""

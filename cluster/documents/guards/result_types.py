@@ -65,9 +65,9 @@ class Guards:
         """Whether any stored value is guarded."""
         return bool(self.fields or self._in_records)
 
-    def origins(self) -> Origins:
+    def origins(self, *, may_write: bool = False) -> Origins:
         """Return the tracker for a new command or read."""
-        return Origins(self.fields, self._private)
+        return Origins(self.fields, self._private, may_write=may_write)
 
     def screen_of(self, result: StateType) -> Screen | None:
         """Return what a result of this type needs, or None if it cannot hold a guarded value."""

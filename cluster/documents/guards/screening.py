@@ -31,6 +31,12 @@ _COLLECTIONS: Final = (List, Keyed, list, tuple, dict)
 _MAY_HOLD_NODES: Final = (Node, list, tuple, dict)
 
 
+class UntypedRecord(dict[str, Any]):
+    """A JSON object that stands for a record, so that it is withheld instead of emptied."""
+
+    __slots__ = ()
+
+
 @dataclass(slots=True, frozen=True)
 class Guarded:
     """A value that is guarded, or that contains guarded values.
@@ -129,7 +135,8 @@ def _find(value: object, kind: StateType | None, outer: tuple[Check, ...], origi
 
     if not checks and not parts:
         return None
-    is_collection = isinstance(value, _COLLECTIONS) and not isinstance(declared, FixedTupleType)
+    is_fixed = isinstance(value, UntypedRecord) or isinstance(declared, FixedTupleType)
+    is_collection = isinstance(value, _COLLECTIONS) and not is_fixed
     return Guarded(checks, parts, isinstance(kind, OptionalType), is_collection)
 
 
@@ -138,6 +145,8 @@ def _parts_of(value: object, declared: StateType | None) -> Iterable[tuple[str |
     if isinstance(value, Record):
         record_type = record_type_of(type(value))
         return [(name, value.__dict__[name], record_type.fields[name]) for name in record_type.parts]
+    if isinstance(value, UntypedRecord):
+        return [(name, member, None) for name, member in value.items()]
 
     entries: object = value._items if isinstance(value, List | Dict | Table) else value
     if isinstance(entries, dict):

@@ -239,7 +239,7 @@ def clone(value: Any, depth: int = 0) -> Any:
 def copied_from(original: object, copy: T) -> T:
     """Return a copy, which the policies of its original guard too (see guards/origins.py)."""
     if METER.origins is not None:
-        METER.origins.note(copy, original)
+        METER.origins.note_copy(copy, original)
     return copy
 
 

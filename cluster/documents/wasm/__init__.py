@@ -13,6 +13,7 @@ calls.py           one handler call: builds the guest's request and applies its 
 http_calls.py      the guest's encoding of HTTP requests and responses
 programs.py        handler calls for JavaScript programs, which read the state on demand
 stored_rows.py     recognizes the stored rows in a response, so that their policies apply
+private_members.py removes the private fields of records from the request of an ask
 result_check.py    finds results with guarded records that cannot be recognized
 long_calls.py      lets a fiber pause during a long call
 packing.py         compresses large modules

@@ -1,8 +1,9 @@
 """Recognizes the stored rows in a module's response, so that their policies apply as to the rows that Python code returns.
 
 A response is JSON, which has no identity. A record therefore counts as a row if the call received or wrote an equal row, or a
-guarded row with the same key. Other records are not compared: a computed point may equal a hidden one, and omitting it would
-reveal that. A deployment rejects the results that can hold them (result_check.py).
+guarded row with the same key. Any other record of a guarded table's type may be a changed copy, so if the call used that table,
+its policy judges the record itself. Records of other types are not compared: a computed point may equal a hidden one, and
+omitting it would reveal that. A deployment rejects the results that can hold them (result_check.py).
 
 Invariant: recognition costs no steps and changes no value. Its work is proportional to the call's request and response.
 """
@@ -18,6 +19,7 @@ from cluster.documents import canonical_json
 from cluster.documents.api.document import Document
 from cluster.documents.guards.earlier_state import version_of
 from cluster.documents.guards.origins import Origins
+from cluster.documents.guards.screening import UntypedRecord
 from cluster.documents.meter import uncounted
 from cluster.documents.state import Record, StateType, Table
 from cluster.documents.state.node import Node, snapshot
@@ -113,26 +115,36 @@ class StoredRows:
                     pending += [part for _, part in value._moot_parts()]
 
     def within(self, form: Any) -> Any:
-        """Return untyped JSON with a noted record in place of each object that stands for a guarded row."""
+        """Return a copy of untyped JSON, in which each object that has all fields of a row is noted like that row."""
         if isinstance(form, list):
             return [self.within(entry) for entry in form]
         if not isinstance(form, dict):
             return form
 
+        members = {name: self.within(member) for name, member in form.items()}
+        row = self._row_in(form)
+        if row is None:
+            return members
+        record = UntypedRecord(members)
+        self._origins.note(record, row)
+        return record
+
+    def _row_in(self, form: dict[str, Any]) -> Record | None:
+        """Return the noted record that some members of an object make up, if any."""
         for field in self._rows:
             row_type = self._tables[field].type.row
-            if form.keys() == row_type.fields.keys():
+            if form.keys() >= row_type.fields.keys():
                 with uncounted(), suppress(TypeError, ValueError):
-                    record = row_type.from_json(form)
+                    record: Record = row_type.from_json({name: form[name] for name in row_type.fields})
                     if self._is_noted(record):
                         return record
-        return {name: self.within(member) for name, member in form.items()}
+        return None
 
     def _is_noted(self, value: Node) -> bool:
         """Note the origin of a value, and return whether it stands for a row."""
         matches = [match for field in self._rows for match in self._matches(field, value)]
         if not matches:
-            return False
+            return self._is_noted_as_copy(value)
 
         # A row that was moved is judged by its new place, and one that also has a place without a policy by that one.
         best = max(matches, key=_Match.rank)
@@ -140,6 +152,15 @@ class StoredRows:
             sources = [match for match in matches if match.is_guarded and (match.is_equal or match.row._parent is None)]
             best = max(sources, key=_Match.rank, default=best)
         self._origins.note(value, best.row)
+        return True
+
+    def _is_noted_as_copy(self, value: Node) -> bool:
+        """Guard a value that matches no row by the tables from which it may have been copied. Return whether there are any."""
+        tables = self._tables
+        sources = [field for field in self._rows if tables[field].is_guarded and type(value) is tables[field].type.row.record]
+        if not sources or not isinstance(value, Record):
+            return False
+        self._origins.note_as_row(value, sources)
         return True
 
     def _matches(self, field: str, value: Node) -> Iterator[_Match]:

@@ -60,6 +60,9 @@ export const whole = it.view({ args, returns: Notes, disclose: true, run: all })
 export const gotWhole = it.get("/whole/{table}", { returns: Notes, disclose: true, run: asked });
 export const toldWhole = it.message({ args, returns: Notes, disclose: true, run: asked });
 export const changed = it.message({ returns: m.maybe(Note), run: (doc) => ({ ...doc.keyed.get("ann@acme"), text: "" }) });
+export const blanked = it.view({ args, returns: Notes, run: (doc, given) =>
+  all(doc, given).map((note) => ({ ...note, text: "" })),
+});
 export const built = it.message({ returns: Note, run: () => ({ by: "ann@acme", text: "of ann@acme" }) });
 export const card = it.view({ returns: m.maybe(Card), disclose: true, run: (doc) => doc.top });
 
@@ -96,12 +99,13 @@ def authors(notes):
 @in_both_tables
 def test_results_and_refusals_omit_hidden_rows(document, table):
     bob = document.visitor(BOB)
-    view = bob.view({"shown": {"table": table}, "own": {"table": table}})
+    view = bob.view({"shown": {"table": table}, "own": {"table": table}, "blanked": {"table": table}})
     with pytest.raises(Exception, match="Taken") as refused:
         bob.refuse(table=table)
     results = [
         view["shown"],
         view["own"],
+        view["blanked"],
         bob.http.get(f"/{table}").json,
         bob.http.post(f"/{table}").json,
         bob.told(table=table),

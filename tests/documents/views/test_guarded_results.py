@@ -269,6 +269,18 @@ def test_a_value_that_the_command_removes_or_inserts_is_guarded(members):
             assert ("secret" in str(made.answer(f"go{at}", sender=who))) == (who == "alice"), body
 
 
+@pytest.mark.parametrize("copy", ["copy.copy(line)", "replace(line, id=9)", "copy.deepcopy(replace(line))"])
+def test_a_write_does_not_disclose_an_earlier_copy_of_a_row(copy):
+    change = "line = self.lines[1]; old = {}; line.text = ''; line.to = ctx.sender; ctx.emit(Said(old)); return [old, {}]"
+    made = room(handler(change.format(copy, copy), "list[Line]"))
+    assert [line["text"] for line in made.answer("go", sender="alice")] == ["secret", ""]
+
+    made.answer("say", id=1, to="alice@acme")
+    outcome = made.run("go", "eve")
+    assert [line["text"] for line in json.loads(outcome.answer)] == [""]
+    assert not outcome.emitted[0].audience.ask(EVE)[0]
+
+
 def test_a_moved_value_has_the_policy_of_its_new_place():
     made = room(handler("self.pinned = self.lines.pop(1); return self.pinned", "Line"))
     assert made.answer("go", sender="eve")["text"] == "secret"
@@ -281,7 +293,7 @@ def test_a_value_that_is_moved_under_a_policy_in_a_private_field_has_that_policy
 
 def test_a_result_fails_if_the_origins_of_its_values_are_unknown(monkeypatch):
     made = room(handler("return list(self.lines)", "list[Line]"))
-    monkeypatch.setattr(Guards, "origins", lambda guards: None)
+    monkeypatch.setattr(Guards, "origins", lambda guards, may_write: None)
     assert made.run("go", "eve").code is Code.FAILED
 
 

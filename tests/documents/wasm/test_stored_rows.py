@@ -66,3 +66,39 @@ def test_a_row_as_it_was_received_is_not_disclosed_by_its_next_version(key, name
     )
     assert result(auction, ANN, {"op": "add", "path": f"/bids/{name}", "value": BID}) == [BID]
     assert result(auction, who, {"op": "replace", "path": f"/bids/{name}{part}", "value": value}) == shown
+
+
+@pytest.mark.parametrize(("key", "name"), [("bidder", "ann@acme"), (None, "-")])
+@pytest.mark.parametrize("change", [{"cents": 6}, {"bidder": "cy@acme"}])
+def test_a_changed_copy_of_a_row_is_judged_by_the_policy_of_its_table(key, name, change):
+    auction = auction_with(key, reads=["bids"])
+    result(auction, ANN, {"op": "add", "path": f"/bids/{name}", "value": BID})
+    own = {"bidder": "bob@acme", "cents": 7}
+    assert json.loads(auction.play({"ok": [BID | change, own]}, who=BOB).answer) == [own]
+
+
+def asked_of_bob(auction, request, **options):
+    ask = {"do": "ask", "of": "bob@acme", "request": request, "then": "charged", "within": 1000, **options}
+    assert not auction.play({"ok": [], "effects": [ask]}).error
+    return json.loads(list(auction.instance.pending.open_asks(BOB))[-1].request)
+
+
+@pytest.mark.parametrize(("key", "name"), [("bidder", "ann@acme"), (None, "-")])
+def test_an_ask_omits_a_hidden_row_that_has_changed_or_further_members(key, name):
+    auction = auction_with(key, reads=["bids"])
+    result(auction, ANN, {"op": "add", "path": f"/bids/{name}", "value": BID})
+    own = {"bidder": "bob@acme", "cents": 7}
+    request = [BID | {"rank": 1}, BID | {"cents": 6}, own | {"beats": [BID]}]
+    assert asked_of_bob(auction, request) == [own | {"beats": []}]
+
+
+@pytest.mark.parametrize("reads", [["bids"], []])
+def test_an_ask_omits_private_fields_unless_it_discloses(reads):
+    auction = Auction(
+        records={"Bid": {"card": {"type": "str", "visible": "private"}, "bidder": "Principal"}},
+        fields=MANIFEST["fields"] | {"bids": {"type": "Table[Bid]", "visible": "may_see"}},
+        messages={"play": {**ANSWER, "result": "list[Bid]", "reads": reads}},
+    )
+    request = {"card": "not of a bid", "bids": [{"card": "4111", "bidder": "bob@acme"}]}
+    assert asked_of_bob(auction, request) == request | {"bids": [{"bidder": "bob@acme"}]}
+    assert asked_of_bob(auction, request, disclose=True) == request

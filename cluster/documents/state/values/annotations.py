@@ -103,7 +103,7 @@ class PlainJson:
 
 
 class JsonWithRows(PlainJson):
-    """Such a value, together with a copy that has records in place of the objects that stand for stored rows."""
+    """Such a value, together with a copy in which the objects that stand for stored rows have their origins."""
 
     __slots__ = ("with_rows",)
 
