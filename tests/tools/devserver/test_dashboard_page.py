@@ -67,6 +67,8 @@ async def text(tab: Tab, selector: str) -> str:
 
 
 async def a_held_click_acts_although_a_refresh_would_move_its_button(tab: Tab, node: ScriptedNode) -> None:
+    # In a page that scrolls, the browser would compensate for the new finding.
+    await tab.call("Emulation.setDeviceMetricsOverride", width=1280, height=2000, deviceScaleFactor=1, mobile=False)
     await shows(tab, "h1", "healthy")
     async with holding(tab, "#nodes button"):
         well([node], healthy=False, shards_under_replicated=[3])
