@@ -65,6 +65,7 @@ async def dev(folder: Path) -> None:
         for viewer, cents in ((1, "18000"), (2, "21500"), (1, "24000")):
             await tab.press(viewer, "bid", cents=cents)
             await tab.until(f"viewer({viewer}).innerText.includes('{cents}')")
+        await tab.until("log.rows.length === 4")
         await capture(tab, "dev.png", 1480, ".history")
 
 
