@@ -114,14 +114,14 @@ class HistoryCache:
         ask = await self._holders.find(target)
         inspected = await inspect_document(ask, target)
         if await _is_too_long(ask, target, inspected.position.index):
-            return _Found(ask, inspected, None, f"its history has more than {COMMANDS_MAX:,} commands")
+            return _Found(ask, inspected, None, f"the history has more than {COMMANDS_MAX:,} commands")
 
         if past is None or not await _update(past, ask, target, inspected):
             export = await best_export(self._holders.routes, target)
             if isinstance(export.content, HistoryGap):
                 return _Found(ask, inspected, None, export.content.message)
             if not can_start(export.content):
-                return _Found(ask, inspected, None, "the beginning of its history is no longer retained")
+                return _Found(ask, inspected, None, "the beginning of the history is no longer retained")
             past = PastStates(export.content, await _read_erasure(export.ask, target, export.content))
 
         self._kept[target] = (past, asyncio.get_running_loop().call_later(KEPT_S, self._take, target))

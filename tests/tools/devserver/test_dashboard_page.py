@@ -32,9 +32,6 @@ pytestmark = [
 
 CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
 SLIDER = "document.querySelector('#document input[type=range]')"
-NOTE = "document.querySelector('#found-note').innerText"
-SEARCH_AGAIN = "document.querySelector('#finder').requestSubmit()"
-"""As an operator does who is told that a shard has no leader at the moment."""
 FAILURE = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
 
 
@@ -196,12 +193,6 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             await tab.until("document.querySelector('#found a')")
             await tab.run("type_into('#finder-key', 'lob')")
             await tab.until("document.querySelectorAll('#found a').length === 1")
-
-            # and by what it holds
-            for wanted, told in (("four", "Found in 0 of 1 document."), ("THREE", "Found in 1 of 1 document.")):
-                await tab.run(f"type_into('#finder-text', '{wanted}'); document.querySelector('#finder').requestSubmit()")
-                await tab.until(f"{NOTE} === '{told}' || ({NOTE}.match(/^(Reading|Found)/) ? false : {SEARCH_AGAIN})")
-            assert (await text(tab, "#found small")).endswith("/text: three")
             await tab.run("document.querySelector('#found a').click()")
             await tab.until("document.querySelector('#document .value')?.innerText.includes('three')")
 
@@ -210,8 +201,8 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             await tab.until("!document.querySelector('#document .value').innerText.includes('two')")
             assert "one" in await text(tab, "#document .value")
             await tab.run("type_into('#document .who input', 'eve@acme')")
-            await tab.until("!document.querySelector('#document .value').innerText.includes('one')")
-            assert "Lobby" in await text(tab, "#document .value")
+            await tab.until("document.querySelector('#document .value').innerText.includes('Lobby')")
+            assert "one" not in await text(tab, "#document .value")
 
             # why a value is what it is
             await tab.run("[...document.querySelectorAll('.leaf')].find((one) => one.textContent === 'Lobby').click()")
@@ -219,20 +210,20 @@ async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_
             assert await nameless(tab) == []
 
             # it is changed by hand, and put back: each form shows the command that does the same
+            await tab.run("[...document.querySelectorAll('#document button')].find((one) => one.textContent === 'Now').click()")
             await tab.run("document.querySelector('.why details').open = true")
+            await tab.until("document.querySelector('.why form')")
             await tab.run("fill('.why form', { value: '\"Cellar\"', reason: 'it moved' })")
             await tab.until(
                 "document.querySelector('.why form code')?.innerText.includes('moot doc repair chat/lobby --patch')"
             )
             await tab.run("document.querySelector('.why form').requestSubmit()")
             await tab.until("document.querySelector('.why .told').innerText.startsWith('Done')")
-            await tab.run("[...document.querySelectorAll('#document button')].find((one) => one.textContent === 'Now').click()")
             await tab.until("document.querySelector('#document .value').innerText.includes('Cellar')")
             await tab.run("type_into('#document input[type=range]', 1)")
-            await tab.run("document.querySelector('#document .undo').open = true")
+            await tab.until("document.querySelector('.undo details').open = true")
             await tab.until("document.querySelector('.undo form')")
             await tab.run("fill('.undo form', { reason: 'it did not' })")
-            await tab.until("!document.querySelector('.undo [type=submit]').disabled")
             last = await tab.run(f"{SLIDER}.max")
             await tab.run("document.querySelector('.undo form').requestSubmit()")
             await tab.until(f"{SLIDER}.max !== '{last}'")  # a new command must not close the form

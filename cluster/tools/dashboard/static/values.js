@@ -49,7 +49,7 @@ export function stateTree({ value: state, changed, totals = {}, computed = [] },
     const head = ["key", ...columns].map((column) => make("th", { scope: "col" }, column));
     const rows = entries.map(([name, row]) => {
       const rowPath = below(path, name);
-      const cells = columns.map((column) => make("td", {}, Object.hasOwn(row, column) ? leaf(row[column], below(rowPath, column)) : null));
+      const cells = columns.map((column) => make("td", { "data-title": column }, Object.hasOwn(row, column) ? leaf(row[column], below(rowPath, column)) : null));
       return make("tr", { "data-key": name }, make("th", { scope: "row" }, label(name), mark(rowPath)), cells);
     });
     return make("table", { className: "plain records", "aria-label": path }, make("thead", {}, make("tr", {}, head)), make("tbody", {}, rows));
