@@ -16,16 +16,19 @@ from tests.node.membership.founding import a_cluster
 
 SPACE = "boards"
 SOURCE = """
-from moot import Command, Document, Record, Table, anyone, field, latest, on, read
+from moot import Command, Document, Principal, Record, Table, field, latest, on, read
 
 class Line(Record):
     name: str
     text: str
 
 class Board(Document, on_missing="create"):
-    gate = anyone
     title: str = field.public("")
     lines: Table[Line] = field.public(key="name", window=latest(5))
+
+    @read.gate
+    def admits(self, who: Principal) -> bool:
+        return who.authority != "rival"
 
     @on.message
     def rename(self, ctx: Command, title: str) -> None:

@@ -109,6 +109,9 @@ async def test_every_row_and_command_can_be_reached(tmp_path, monkeypatch):
         assert (view["totals"], view["computed"]) == ({"lines": 7}, ["size"])
         assert [each["position"] for each in (await cache.why(BOARD, "/lines/line3/text", 50))["causes"]] == ["1.5"]
 
+        outsider = await state(cache, BOARD, who=Principal.parse("eve@rival"))
+        assert (outsider["value"], outsider["denied"]) == (None, "the document's gate denied access to eve@rival")
+
         monkeypatch.setattr(history_cache, "COMMANDS_MAX", 7)
         monkeypatch.setattr(history_cache, "COMMANDS_PER_PAGE", 5)
         assert "more than 7 commands" in (await cache.document(BOARD))["why_not"]

@@ -95,6 +95,7 @@ export class DocumentView {
       this.#refusedStep = isLatest ? null : step;
     } else {
       this.#step = isLatest ? null : Math.max(step, this.#about.first);
+      if (isLatest) this.#position = "";
       const isListed = this.#commands.value?.commands.some((each) => each.step === step);
       if (isLatest || !isListed) this.#listUpTo(step + COMMANDS_PER_PAGE / 2);
     }
@@ -212,7 +213,7 @@ export class DocumentView {
     const about = this.#about;
     travel.hidden = !about || Boolean(about.why_not);
     at.hidden = travel.hidden;
-    undo.hidden = this.#step === null || !this.#position;
+    undo.hidden = !this.#position;
     if (!about) return;
     Object.assign(slider, { min: about.first, max: about.last, value: this.#currentStep });
     back.disabled = this.#currentStep <= about.first;
