@@ -24,9 +24,14 @@ window.enter = (selector, value) => {
   for (const name of ["input", "change"]) input.dispatchEvent(new Event(name, { bubbles: true }));
   return true;
 };
-window.refresh = () => document.dispatchEvent(new Event("visibilitychange"));
 """
 LINE = "A line of a chat that is much longer than the forty-eight characters which once fitted, end"
+
+
+async def refreshed(tab, condition):
+    """Wait for a condition, but not for the page's next periodic refresh."""
+    await tab.run("document.dispatchEvent(new Event('visibilitychange'))")
+    await tab.until(condition)
 
 
 async def test_the_screen_shows_all_that_exists_and_nothing_that_was_erased(tmp_path, monkeypatch):
@@ -62,7 +67,7 @@ async def searches_can_be_continued(node, tab):
 async def rows_can_be_read_in_full(node, tab):
     await node.post("pad ", {f"row{number}": "" for number in range(200)})
     await node.post("pad ", {"warehouse-berlin": LINE, "warehouse-munich": " 1", "warehouse-munich ": "1"})
-    await tab.until("refresh() && says('.value summary', '203')")
+    await refreshed(tab, "says('.value summary', '203')")
     await tab.run("all('.value details')[0].open = true; click('.value button', 'Show 3 more of 203 rows')")
     assert await tab.run("texts('.records tbody .key').slice(0, 3)") == [
         '"warehouse-munich "',
@@ -83,9 +88,9 @@ async def a_row_in_a_window_can_be_explained_and_edited(node, tab):
     await tab.until("""enter('.why [name=value]', '"moved"') && enter('.why [name=reason]', 'typo')""")
 
     await node.rename("pad ", "public")
-    await tab.until("refresh() && says('.value', 'public') && says('.why form', 'moot doc repair')")
+    await refreshed(tab, "says('.value', 'public') && says('.why form', 'moot doc repair')")
     await tab.run("all('.why form')[0].requestSubmit()")
-    await tab.until("refresh() && says('.value', 'moved') && says('.why li', 'repair: typo')")
+    await refreshed(tab, "says('.value', 'moved') && says('.why li', 'repair: typo')")
 
 
 async def a_revert_applies_to_the_position_that_is_shown(tab):
@@ -104,7 +109,7 @@ async def an_erasure_reaches_the_open_page(node, tab):
     await node.erase("pad ", history=True)
     for key in ("pad", "pad1", "pad2", "pad3"):
         await node.erase(key)
-    await tab.until("refresh() && says('.status', 'was erased') && says('.value', 'public') && says('.log', 'erase: asked')")
+    await refreshed(tab, "says('.status', 'was erased') && says('.value', 'public') && says('.log', 'erase: asked')")
     await tab.until("says('#found-note', 'Found in 0 of 1 document.')")
     assert "secret" not in await tab.run("document.body.outerHTML")
     assert await tab.run("[all('.log tbody tr').length, all('.complaint').length, all('[name=channel]')[0].value]") == [
@@ -116,8 +121,8 @@ async def an_erasure_reaches_the_open_page(node, tab):
 
 async def a_long_history_stays_live(node, tab):
     await node.rename("pad ", "one", "two")
-    await tab.until("refresh() && says('.status', 'more than 2 commands') && all('.log tbody tr').length === 3")
+    await refreshed(tab, "says('.status', 'more than 2 commands') && all('.log tbody tr').length === 3")
     await tab.run("all('.log button')[1].click()")
     await tab.until(f"""says('.history .notice', "moot doc show '{SPACE}/pad ' --at")""")
     await node.rename("pad ", "three")
-    await tab.until("refresh() && says('.value', 'three')")
+    await refreshed(tab, "says('.value', 'three')")
