@@ -13,7 +13,7 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Program
 from cluster.errors import PermissionDenied, UnknownDocument
 from cluster.ids import DocumentId, Position, check_key, check_space
-from cluster.tools.admin.history import current_record, inspect_document
+from cluster.tools.admin.history import Ask, current_record, inspect_document
 from cluster.tools.dashboard.holders import Holders
 from cluster.tools.rpc.calls import NodeRoute, ask_documents
 from cluster.tools.rpc.rows import Row
@@ -76,10 +76,16 @@ class Finder:
             return None
 
         async with self._running:
-            if self._program is None or self._program.code_hash != record.code_hash:
-                brought = await ask("GetBundle", code_hash=record.code_hash)
-                self._program = await asyncio.to_thread(BundleLoader().load, brought.bundle)
-            return await asyncio.to_thread(_first_match, self._program, target, record.state, text)
+            program = await self._load(ask, record.code_hash)
+            return await asyncio.to_thread(_first_match, program, target, record.state, text)
+
+    async def _load(self, ask: Ask, code_hash: bytes) -> Program:
+        if self._program is not None and self._program.code_hash == code_hash:
+            return self._program
+        brought = await ask("GetBundle", code_hash=code_hash)
+        program: Program = await asyncio.to_thread(BundleLoader().load, brought.bundle)
+        self._program = program
+        return program
 
 
 def _first_match(program: Program, name: DocumentId, state: bytes, text: str) -> Row | None:
