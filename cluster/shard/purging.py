@@ -94,7 +94,10 @@ class Proposer:
                 yield RETRY_MS
 
     def purge_erased(self, before_ms: int) -> Job:
-        """Purge the tombstones of the documents that were erased by this time. Those in use are left for the next job."""
+        """Purge the tombstones of the documents that were erased by this time. Those in use are left for the next job.
+
+        Those of retired keys stay if their markers could displace others, whose keys would then count as unused.
+        """
         return self._purge_tombstones(self._replica.cache.records.list_erased, before_ms)
 
     def purge_ended(self, time_ms: float, kept_ms_min: float) -> Job:
@@ -116,12 +119,15 @@ class Proposer:
         after = b""
         while self._leads and (names := index(cache.generation, after, before_ms, AT_ONCE)):
             in_flight = self._in_flight()
+            retiring = self._replica.services.metadata.retiring
             doomed = {}
             size = 0
             for name in names:
                 after = name
                 (since_ms, document) = keys.due_of(name)
                 if document in in_flight or cache.unready.is_occupied(document):
+                    continue
+                if document.space in retiring and cache.purged.room_for(document.space) <= len(in_flight) + len(doomed):
                     continue
                 body = cache.record(document)
                 if body is None:

@@ -139,6 +139,10 @@ class PurgeRecord(Struct, frozen=True, array_like=True):
         """Return whether newer markers may have displaced some of a space."""
         return any(len(markers) >= MARKERS_MAX * MARKER_BYTES for _, markers in self.markers_of(space))
 
+    def room_for(self, space: str) -> int:
+        """Return how many more documents of a space can leave a marker without displacing another."""
+        return MARKERS_MAX - len(self.erased.get(space, b"")) // MARKER_BYTES
+
     def markers_of(self, space: str) -> Iterator[tuple[str, bytes]]:
         """Yield the markers that apply to a space, with their origins."""
         for key, markers in self.erased.items():

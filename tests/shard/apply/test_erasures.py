@@ -5,12 +5,18 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from cluster.foundation.session.operations import Kind, Reply
+from cluster.documents.runtime import LOST
+from cluster.foundation.session.operations import Kind, Operation, Reply
+from cluster.shard.apply import purges
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, FREEZE_AFTER_POISON, decode_record
-from cluster.shard.model.entries import CommandKind
-from tests.shard.apply.operations import SECRET, SESSION, erase, holds_secret, kept, stored, with_forgotten_secret
+from cluster.shard.model.entries import CommandKind, principal_of
+from cluster.shard.model.outbox_queries import HEARD_CHANNEL, decode_memory
+from cluster.shard.proposals.delivery import DeliveryAction, DeliveryStateMachine
+from cluster.shard.reads import items
+from tests.shard.apply.operations import SECRET, SESSION, A, erase, holds_secret, kept, stored, with_forgotten_secret
 from tests.shard.parts import Parts
 
 
@@ -46,6 +52,26 @@ def test_clients_continue_and_nothing_runs_again() -> None:
     assert [reason(reply) for reply in again] == ["OUTCOME_UNKNOWN", "OUTCOME_UNKNOWN"]
     (fourth,) = parts.apply(parts.add("a", 2, session=SESSION, sequence=4))
     assert (fourth.failure, fourth.payload) == (None, b"7")
+
+
+@pytest.mark.parametrize(
+    "then",
+    ["nothing", "reuse", pytest.param("purge", marks=pytest.mark.xfail(reason="see docs/internals/known-faults.md"))],
+)
+def test_a_sender_that_missed_its_response_neither_sends_again_nor_learns_that_nothing_ran(then: str) -> None:
+    parts = Parts()
+    item = (1, 2, 1)
+    parts.apply(parts.create("a"))
+    parts.live("a").heard = DedupTable([DedupEntry("tally/b", item, 0, b"%d" % SECRET)])
+    parts.apply(erase(parts))
+    assert not holds_secret(parts)
+    if then != "nothing":
+        parts.apply(parts.create("a") if then == "reuse" else purges.command(A, is_erased=True))
+
+    machine = DeliveryStateMachine()
+    machine.begin(item, cut=False, creates=True)
+    reply = items.answer(parts.cache.find(*A), Operation(1, Kind.READ.value, *A, principal_of("tally/b"), HEARD_CHANNEL))
+    assert (machine.on_dedup_state(decode_memory(reply.payload)), machine.ending.code) == (DeliveryAction.CONCLUDE, LOST)
 
 
 def test_what_came_before_in_the_same_entry_is_erased_too() -> None:

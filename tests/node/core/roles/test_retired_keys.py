@@ -10,7 +10,8 @@ from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.archive.names import LOGS
-from cluster.shard.model.purge_summary import marker_of
+from cluster.shard.model import purge_summary
+from cluster.shard.model.purge_summary import marker_of, merge_markers
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.system import deciders
 from tests.documents.conftest import loaded
@@ -191,6 +192,26 @@ def test_an_erased_key_stays_retired_after_its_purge_and_a_restart():
     teams.client = teams.world.client()
     assert [teams.call(Kind.CREATE), teams.call(Kind.READ), teams.call(Kind.SEND, "leave")] == [RETIRED] * 3
     assert teams.client.insist(Kind.CREATE, "other", space="teams").failure is None
+
+
+def test_erased_keys_stay_retired_if_a_shard_has_no_room_for_their_markers(monkeypatch):
+    monkeypatch.setattr(purge_summary, "MARKERS_MAX", 2)
+    teams = Teams()
+    shard = teams.world.shard_of("acme", "teams")
+    keys = [key for key in "abcdefghijklmnop" if teams.world.shard_of(key, "teams") == shard][:3]
+    for key in keys:
+        teams.client.result(Kind.CREATE, key, space="teams")
+        teams.client.result(Kind.ERASE, key, "", ERASURE, space="teams")
+    teams.await_purges()
+    assert [reason_of(teams.client.insist(Kind.CREATE, key, space="teams")) for key in keys] == [RETIRED] * 3
+    assert teams.world.leader("acme", "teams").core.replicas[shard].cache.purged.room_for("teams") == 0
+
+
+@pytest.mark.xfail(reason="see docs/internals/known-faults.md")
+def test_a_copy_of_a_space_has_the_markers_of_all_its_shards(monkeypatch):
+    monkeypatch.setattr(purge_summary, "MARKERS_MAX", 1)
+    first, second = (marker_of(DocumentId("teams", key)) for key in "ab")
+    assert merge_markers({"teams": first}, {"teams": second}) == {"teams": first + second}
 
 
 def test_keys_stay_retired_until_the_asking_space_is_deleted():
