@@ -11,6 +11,5 @@ restore.py          plans a restore, and writes checkpoints, logs, code and clus
 successors.py       applies the removals and erasures of the clusters that were restored from the same one
 survivors.py        the archive as a source for a quorum recovery
 recovery_checks.py  rejects a recovery that would lose data because of an unreadable object
-archived_access.py  the revocations that a recovery takes from archived entries that it cannot load
 verify.py           reads the whole archive and reports its problems
 """

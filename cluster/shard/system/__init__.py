@@ -14,6 +14,7 @@ access.py          keys, authorities, roles and invitations of a secure cluster
 restrictions.py    the restrictions of an authority, which only consent may lift
 recoveries.py      recovery of shards from quorum loss
 known_access.py    the revocations and deletions that outlast such a recovery
+removals.py        the later removals of access that a recovery or restore keeps
 balances.py        prepaid quotas of spaces
 settings.py        per-space settings
 hosts.py           host names of spaces

@@ -3,7 +3,7 @@
 Every node has a copy of the committed metadata, which can be newer than any surviving log. The record of a recovery replaces
 all copies, so it includes what they know about access.
 
-Invariant: merging never undoes the revocation of a token, the distrust of a node or the deletion of a space.
+Invariant: merging never undoes a revocation, the distrust of a node or the deletion of a space.
 """
 
 from __future__ import annotations
@@ -11,12 +11,14 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from cluster.foundation.access import NO_ACCESS, Access, Authority, ClaimSelection, Login, NodeAccess
 from cluster.shard.map import nodes as registry
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system import deletions
+from cluster.shard.system.access import CHANGES_KEPT_MAX
+from cluster.shard.system.removals import Removals
 
 KNOWN_ACCESS_PROTOCOL_VERSION: Final = 9
 """The first peer protocol version that supports `Recover.known`."""
@@ -55,11 +57,17 @@ class KnownAccess(Struct, frozen=True, array_like=True):
         return self.protocol >= KNOWN_ACCESS_PROTOCOL_VERSION
 
     def merge(self, other: KnownAccess) -> KnownAccess:
-        """Return the copy with the later change, together with the permanent removals of both.
+        """Return the copy that has all changes of the other, or else what both allow, with the permanent removals of both.
 
         Versions cannot order the copies, because a recovered shard reuses them until the recovery is recorded.
         """
-        newer = other if _has_later_change(other.access, self.access) else self
+        if not _lacks_change(self.access, other.access):
+            newer = self
+        elif not _lacks_change(other.access, self.access):
+            newer = other
+        else:
+            newer = self._narrow(other)
+
         revocations = {each.principal: each for each in newer.access.revocations}
         for each in (*self.access.revocations, *other.access.revocations):
             if each.until_s > revocations.setdefault(each.principal, each).until_s:
@@ -69,11 +77,25 @@ class KnownAccess(Struct, frozen=True, array_like=True):
         deleted = tuple(dict.fromkeys((*self.deleted_spaces, *other.deleted_spaces)))
         return replace(newer, protocol=max(self.protocol, other.protocol), access=access, deleted_spaces=deleted)
 
+    def _narrow(self, other: KnownAccess) -> KnownAccess:
+        """Return what both copies allow. It has both audit logs, so it prevails if it is merged with either again."""
+        own = self._to_metadata()
+        owned = {*self.access.owners, *other.access.owners}.difference(self.deleted_spaces, other.deleted_spaces)
+        kept = Removals(own, own).after([own, other._to_metadata()]).kept
+        narrowed = Removals(own, kept, owned=frozenset(owned)).metadata
 
-def _has_later_change(access: Access, than: Access) -> bool:
-    if not access.changes or access.changes[-1] in than.changes:
-        return False
-    return not than.changes or access.changes[-1].at_ms >= than.changes[-1].at_ms
+        changes = sorted(dict.fromkeys((*self.access.changes, *other.access.changes)), key=lambda each: each.at_ms)
+        access = replace(narrowed.access, changes=tuple(changes[-CHANGES_KEPT_MAX:]))
+        return replace(KnownAccess.of(narrowed), access=access)
+
+    def _to_metadata(self) -> ClusterMetadata:
+        return ClusterMetadata(**asdict(self))
+
+
+def _lacks_change(access: Access, other: Access) -> bool:
+    """Whether an audit log lacks a change of the other, although it reaches back far enough."""
+    dropped_ms = access.changes[0].at_ms if len(access.changes) >= CHANGES_KEPT_MAX else -1
+    return any(each.at_ms > dropped_ms for each in set(other.changes).difference(access.changes))
 
 
 def _by_name(first: Access, second: Access) -> tuple[NodeAccess, ...]:

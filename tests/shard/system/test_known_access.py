@@ -6,7 +6,9 @@ import msgspec
 import pytest
 
 from cluster.documents.runtime import Code
+from cluster.foundation.access import NODE_AUTHORITY, Role
 from cluster.shard.map import nodes as registry
+from cluster.shard.system.access import CHANGES_KEPT_MAX
 from cluster.shard.system.known_access import KnownAccess
 from cluster.shard.system.program import SystemInstance
 from tests.node.core.tally import BUNDLE
@@ -84,3 +86,34 @@ def test_a_change_during_an_interrupted_recovery_does_not_hide_an_earlier_revoca
     cluster.now_ms += later_ms
     cluster.run("access", do="revoke_tokens", principal="bob@acme")
     assert {each.principal for each in recover(cluster, survivor).access.revocations} == {"ann@acme", "bob@acme"}
+
+
+@pytest.mark.parametrize("later_ms", [-1_000, 0, 1_000])
+def test_a_grant_during_an_interrupted_recovery_brings_back_no_role_and_opens_no_space(later_ms):
+    def grant(principal, do="grant", **role):
+        assert cluster.run("access", do=do, principal=principal, **role).code is Code.OK
+
+    cluster = started()
+    cluster.run("access", do="add_authority", name="acme")
+    grant("root@acme", role=Role.OPERATOR)
+    grant("ann@acme", role=Role.OWNER, space="a")
+    recovered = cluster.instance.metadata
+    grant("bob@acme", role=Role.OWNER, space="a")
+    grant("ann@acme", "revoke", role=Role.OWNER, space="a")
+    survivor = cluster.instance.metadata
+
+    cluster.instance = SystemInstance(recovered)
+    cluster.now_ms += later_ms
+    grant("eve@acme", role=Role.OPERATOR)
+    after = recover(cluster, cluster.instance.metadata, survivor)
+    assert [each.principal for each in after.access.grants] == ["root@acme", f"owner-of-a@{NODE_AUTHORITY}"]
+    assert KnownAccess.of(survivor).merge(KnownAccess.of(after)) == KnownAccess.of(after)
+
+
+def test_a_copy_from_before_the_start_of_the_audit_log_takes_nothing_away():
+    cluster = started()
+    cluster.run("access", do="add_authority", name="acme")
+    stale = cluster.instance.metadata
+    for number in range(CHANGES_KEPT_MAX):
+        cluster.run("access", do="grant", principal=f"user{number}@acme", role=Role.OPERATOR)
+    assert len(recover(cluster, stale).access.grants) == CHANGES_KEPT_MAX

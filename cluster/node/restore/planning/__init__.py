@@ -15,6 +15,5 @@ ownership.py       proves which hashes a timeline owned, for those audits
 recorded.py        finds sources that end before what a recorded recovery or restore kept
 metadata.py        replays the system shard, and adapts the cluster metadata to a single node
 later_metadata.py  replays the versions of that metadata that follow the restored one
-removals.py        keeps removed the access that those versions have removed
 erased.py          keeps erased documents out of a restore
 """

@@ -12,11 +12,11 @@ from cluster.ids import SYSTEM_SHARD, DocumentId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
-from cluster.node.restore.planning.removals import Removals
 from cluster.node.restore.restore import plan_restore
 from cluster.node.restore.successors import Relatives, with_successors
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.system.access import RevokeRole, change, check
+from cluster.shard.system.removals import Removals
 from tests.node.core.archiving.store import Store, started
 from tests.node.core.world import tallies
 from tests.node.restore.archives import recover_from_the_first

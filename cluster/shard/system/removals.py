@@ -3,6 +3,8 @@
 Each change counts by itself. A role that was revoked and then granted again therefore stays revoked, because the restore may be
 meant to undo that grant. A deleted space returns, because its code and documents are data, but its owners do not.
 
+Applying the record of a recovery uses these rules too (`known_access`), so changing them needs a new log version.
+
 Invariant: the result allows nothing that the restored metadata denies, and nothing that a later change has taken away.
 """
 
