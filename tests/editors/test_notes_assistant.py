@@ -127,9 +127,13 @@ async def fail_stall_and_end_early(model: Model, ann: Tab, ben: Tab) -> None:
     await show(tabs, "Why?", "Since\nThe model's reply ended early.")
 
     await click(ann, "Retry")
+    (await model.begin("")).finish()
+    await show(tabs, "Why?", "The reply is empty.")
+
+    await click(ann, "Retry")
     (await model.begin("As")).finish("length")
     await show(tabs, "Why?", "As\nThe reply reached the model's length limit.")
-    assert [call.request["messages"][1:] for call in model.calls] == [[{"role": "user", "content": "Why?"}]] * 5
+    assert [call.request["messages"][1:] for call in model.calls] == [[{"role": "user", "content": "Why?"}]] * 6
 
 
 async def stop_and_reload(model: Model, ann: Tab, ben: Tab) -> None:
@@ -184,6 +188,7 @@ async def ask_at_once(model: Model, ann: Tab, ben: Tab) -> None:
 
 async def ask_at_length_on_a_phone(model: Model, tab: Tab) -> None:
     await use_phone(tab)
+    await tab.until(f"(scrollTo(0, 1e9), {is_reachable('aside .primary')})")
     await ask(tab, "word " * 110_000)
     await tab.until(f"{PROBLEM}.includes('too long') && {QUESTION}.value.length === 550_000")
     await tab.until(is_reachable("aside [role=alert]", "aside .primary"))
@@ -198,8 +203,8 @@ async def ask_at_length_on_a_phone(model: Model, tab: Tab) -> None:
 
 
 def is_reachable(*selectors: str) -> str:
-    """Return an expression that says whether the end of the page shows these elements, and the page fits the screen."""
+    """Return an expression that says whether these elements are in view, and the page fits the screen."""
     center = "const { x, y, width, height } = element.getBoundingClientRect();"
     is_shown = f"(element) => {{ {center} return document.elementFromPoint(x + width / 2, y + height / 2) === element; }}"
     elements = f"{json.dumps(selectors)}.map((selector) => document.querySelector(selector))"
-    return f"(scrollTo(0, 1e9), {FITS_THE_SCREEN} && {elements}.every({is_shown}))"
+    return f"{FITS_THE_SCREEN} && {elements}.every({is_shown})"

@@ -95,34 +95,6 @@ test("a tool's exception is logged, and hidden from viewers", async ({ mock }) =
 
 const endingOf = async (room) => (await conversation(await room.read())).at(-1).metadata.error;
 
-test("a reply fails only if the model is silent for a minute outside a tool call", async ({ mock }) => {
-  const [room, document] = await asked("silence"), realNow = performance.now.bind(performance);
-  let skippedMs = 0, written = () => {}, abortSignal;
-  mock.method(performance, "now", () => realNow() + skippedMs);
-  const send = (...message) => document.send(...message).finally(() => written());
-  /** Skips time, and waits for two writes, between which the worker checks the silence. */
-  async function pass(ms) {
-    for (const stepMs of [ms, 1000]) {
-      skippedMs += stepMs;
-      await new Promise((resolve) => (written = resolve));
-    }
-  }
-  await replyWith({ document: { send, read: () => document.read() }, signal }, async function* (request) {
-    ({ abortSignal } = request);
-    await pass(35_000);
-    yield { type: "start" };
-    await pass(35_000);
-    yield { type: "tool-input-available", toolCallId: "call", toolName: "search", input: {} };
-    await pass(600_000);
-    await pass(0);
-    yield { type: "tool-output-available", toolCallId: "call", output: "found" };
-    skippedMs += 60_000;
-    await new Promise(() => {});
-  });
-  const [{ output }] = (await conversation(await room.read()))[1].parts;
-  assert.deepEqual([output, await endingOf(room), abortSignal.aborted], ["found", "The model stopped responding.", true]);
-});
-
 for (const [raw, ending] of [["eos", ""], [undefined, "The model's reply ended early."]]) {
   test(`a reply whose provider gives the finish reason ${raw} ends with "${ending}"`, async () => {
     const [room, document] = await asked(`finish-${raw}`);
@@ -182,4 +154,33 @@ test("a stop that is delayed does not end a later reply", async (context) => {
   reconnect();
   await stopping;
   assert.equal((await room.read()).messages[id].status, "streaming");
+});
+
+// This comes last, because the clients' clock goes back when it ends.
+test("a reply fails only if the model is silent for a minute outside a tool call", async ({ mock }) => {
+  const [room, document] = await asked("silence"), realNow = performance.now.bind(performance);
+  let skippedMs = 0, written = () => {}, abortSignal;
+  mock.method(performance, "now", () => realNow() + skippedMs);
+  const send = (...message) => document.send(...message).finally(() => written());
+  /** Skips time, and waits for two writes, between which the worker checks the silence. */
+  async function pass(ms) {
+    for (const stepMs of [ms, 1000]) {
+      skippedMs += stepMs;
+      await new Promise((resolve) => (written = resolve));
+    }
+  }
+  await replyWith({ document: { send, read: () => document.read() }, signal }, async function* (request) {
+    ({ abortSignal } = request);
+    await pass(35_000);
+    yield { type: "start" };
+    await pass(35_000);
+    yield { type: "tool-input-available", toolCallId: "call", toolName: "search", input: {} };
+    await pass(600_000);
+    await pass(0);
+    yield { type: "tool-output-available", toolCallId: "call", output: "found" };
+    skippedMs += 60_000;
+    await new Promise(() => {});
+  });
+  const [{ output }] = (await conversation(await room.read()))[1].parts;
+  assert.deepEqual([output, await endingOf(room), abortSignal.aborted], ["found", "The model stopped responding.", true]);
 });
