@@ -14,6 +14,7 @@ from cluster.documents.typescript.building import build
 from cluster.simulate import load
 from cluster.tools.projects.npm_package import NAME, write_package
 from cluster.yjs import read_text
+from tests.cli.project.pages import ASKS_BEFORE_CLOSING
 from tests.documents.typescript.project import needs_node
 from tests.end_to_end.clusters import kept_running, run_moot
 from tests.foreign import packages
@@ -30,7 +31,10 @@ TIMEOUT_S = 300
 MANUAL = ROOT / "docs" / "authoring" / "yjs.md"
 SAMPLES = {block.split()[1]: block for block in blocks(MANUAL, "ts") if block.startswith("// ")}
 PAGE = """<!doctype html><meta charset="utf-8"><main></main><output></output><script type="module" src="page.js"></script>"""
-SWITCH = "if (sessionStorage.offline) WebSocket = function () { throw new Error('the network is down'); };"
+SWITCH = """
+if (sessionStorage.offline) WebSocket = function () { throw new Error('the network is down'); };
+addEventListener('beforeunload', (event) => event.isTrusted && event.stopImmediatePropagation()); // the user leaves anyway
+"""
 INDEXEDDB_FLUSHED = """new Promise((done) => {
   indexedDB.open("notes/plan").onsuccess = ({ target }) => {
     target.result.transaction("updates").objectStore("updates").count().onsuccess = () => done();
@@ -182,6 +186,7 @@ async def test_codemirror_shows_remote_cursors_and_keeps_offline_edits_across_a_
         await ann.until("editor.state.doc.toString() === 'hello'")
         await enter(ann, "offline ")
         await ann.until("provider.doc.getText('default').length === 13 && !provider.saved")
+        assert await ann.run(ASKS_BEFORE_CLOSING)
         await ann.run(INDEXEDDB_FLUSHED)
         await ann.run("delete sessionStorage.offline; location.reload()")
         await bob.until("editor.state.doc.toString() === 'offline hello'")

@@ -17,7 +17,7 @@ export function Library({ current }: { current: string }) {
   const [text, setText] = useState("");
   const { attempt, problem, isPending } = useAttempt();
   return (
-    <nav>
+    <nav className={current && "sidebar"}>
       {/* `detail` counts the clicks. The second of a double click may come after the note is created. */}
       <button className="primary" disabled={isPending} onClick={({ detail }) => detail < 2 && attempt(createNote)}>New note</button>
       <p role="alert">{problem}</p>

@@ -42,8 +42,7 @@ export function Note({ note, provider }: { note: NoteDocument; provider: MootPro
       <main>
         <header>
           <small>You are {personOf(note, client.principal).name}, {role}</small>
-          {view.links && <ShareButton label="Share to edit" code={view.links.editor} />}
-          {view.links && <ShareButton label="Share to read" code={view.links.reader} />}
+          {view.links && <ShareButtons codes={{ edit: view.links.editor, read: view.links.reader }} />}
           {role === "owner" && <button disabled={isPending} onClick={remove}>Delete note</button>}
         </header>
         <p role="alert">{problem || (saved && syncError?.message)}</p>
@@ -88,9 +87,11 @@ function Title({ note, editable }: { note: NoteDocument; editable: boolean }) {
   );
 }
 
-function ShareButton({ label, code }: { label: string; code: string }) {
+function ShareButtons({ codes }: { codes: Record<string, string> }) {
   const [copied, setCopied] = useState("");
-  const link = `${location.origin}${location.pathname}#${code}`;
-  const copy = () => navigator.clipboard.writeText(link).then(() => setCopied(link), () => prompt("Copy this link", link));
-  return <button onClick={copy} onBlur={() => setCopied("")}>{copied === link ? "Link copied" : label}</button>;
+  return Object.entries(codes).map(([access, code]) => {
+    const link = `${location.origin}${location.pathname}#${code}`;
+    const copy = () => navigator.clipboard.writeText(link).then(() => setCopied(link), () => prompt("Copy this link", link));
+    return <button key={access} onClick={copy} onBlur={() => setCopied("")}>{copied === link ? "Link copied" : `Share to ${access}`}</button>;
+  });
 }
