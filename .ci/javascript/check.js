@@ -23,6 +23,7 @@ const COMPILER_OPTIONS = {
   typeRoots: [join(HERE, "node_modules/@types")],
   paths: {
     "moot-client/document": [join(ROOT, "cluster/documents/typescript/document.d.ts")],
+    react: [join(HERE, "node_modules/@types/react")],
     "/-/moot.js": [join(ROOT, "cluster/router/static/moot/moot.d.ts")],
   },
   // The npm package merges these folders, and their relative imports assume that.

@@ -36,13 +36,14 @@ def shell(tmp_path: Path) -> Iterator[WheelShell]:
 
 
 async def log_in(tab: Tab) -> None:
-    await tab.until("!document.querySelector('button').hidden")
+    await tab.until("!document.querySelector('#login').hidden")
     await tab.run("window.prompt = () => 'ann'; window.isOld = true")
     await click(tab, "Log in")
     await tab.until("!window.isOld && document.readyState === 'complete'")  # a login reloads the page
 
 
 async def add(tab: Tab, item: str) -> None:
+    await tab.until("!document.querySelector('input').disabled")
     await tab.run(f"document.querySelector('input').value = '{item}'; document.querySelector('form').requestSubmit()")
 
 

@@ -56,6 +56,7 @@ export class Synchronizer {
     previous?.#stop();
     if (!running.has(remote)) running.set(remote, new Set());
     this.#siblings = running.get(remote).add(this);
+    remote.client.markUnsaved(this, this.#hasEdits && "saving");
     doc.on("update", this.#edited);
     // A view that is already there waits, so that the caller can add listeners first.
     this.#unsubscribe = remote.subscribe(() => queueMicrotask(() => this.#advance()));

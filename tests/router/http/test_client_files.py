@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -28,6 +29,15 @@ def test_the_client_script_is_built_from_the_modules(tmp_path: Path) -> None:
         subprocess.run(["npm", *command.split()], cwd=tmp_path, check=True, capture_output=True)
     for name in (built.name for built in STATIC.glob("*.min.js*")):
         assert (tmp_path / name).read_bytes() == (STATIC / name).read_bytes(), "run `make client`"
+
+
+def test_no_separately_loaded_module_uses_a_member_that_the_build_shortens() -> None:
+    """Each script gets its own short names, so such a member would be undefined."""
+    (shortened,) = re.findall(r"--mangle-props=(\S+\$)", (STATIC / "package.json").read_text())
+    for script in ("files", "login", "offline"):
+        sources = json.loads((STATIC / f"{script}.min.js.map").read_text())["sources"]
+        code = re.sub(r"(?s:/\*.*?\*/)|//.*|\".*?\"|`.*?`", "", "".join((STATIC / source).read_text() for source in sources))
+        assert [name for name in re.findall(r"(?:\.|[{,] )(\w+)", code) if re.match(shortened, name)] == [], script
 
 
 async def test_the_client_script_is_sent_compressed_and_only_if_modified() -> None:
