@@ -37,7 +37,7 @@ _INCOMPLETE: Final = "incomplete"
 """The name of a copy while it is written or deleted."""
 _FENCE: Final = b"this store is a safety copy: it lacks its node's later votes and writes, and would corrupt their cluster"
 _TIME: Final = "%Y%m%dT%H%M%SZ"
-_NAME: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})")
+_NAME: Final = re.compile(r"(?:.+\.)?(\d{8}T\d{6}Z)-([0-9a-f]{16})")
 _log = logging.getLogger(__name__)
 
 
@@ -69,14 +69,17 @@ def reusable(copies: Iterable[SafetyCopy], token: int, wall_ms: int) -> SafetyCo
     return next((each for each in copies if each.token == token and wall_ms < each.saved_ms + REUSE_MS), None)
 
 
-class DiskSafetyCopies:
-    """The `SafetyCopies` in a data directory. checkpoint: see `RocksEngine.checkpoint`."""
+def copy_name(token: int, wall_ms: int) -> str:
+    """Return the name of a copy that is saved at this time. `ExpiringCopies` also accepts a prefix that ends with a dot."""
+    return f"{datetime.fromtimestamp(wall_ms // 1000, UTC):{_TIME}}-{token:016x}"
 
-    def __init__(self, data_dir: Path, checkpoint: Callable[[Path], None]) -> None:
-        self._data_dir = data_dir
-        self._directory = data_dir.absolute() / SAFETY_COPIES
+
+class ExpiringCopies:
+    """A directory with copies of data directories. Erasures do not reach them, so each is deleted after `KEEP_MS`."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory.absolute()
         self._incomplete = self._directory / _INCOMPLETE
-        self._checkpoint = checkpoint
         self._lock = threading.Lock()
         """Not an asyncio lock, because a thread continues after its call is cancelled."""
 
@@ -91,41 +94,6 @@ class DiskSafetyCopies:
                 saved_ms = 1000 * int(datetime.fromisoformat(name[1]).timestamp())
                 copies.append(SafetyCopy(str(self._directory / name[0]), saved_ms, int(name[2], 16)))
         return copies
-
-    async def save(self, token: int, wall_ms: int) -> SafetyCopy:
-        try:
-            return await asyncio.to_thread(self._save, token, wall_ms)
-        except OSError as error:
-            kind = StorageFull if error.errno in FULL else StorageError
-            raise kind(f"cannot write to {self._directory}: {error}") from error
-
-    def _save(self, token: int, wall_ms: int) -> SafetyCopy:
-        with self._lock:
-            copy = reusable(self.existing(), token, wall_ms)
-            if copy is None:
-                seconds = wall_ms // 1000
-                path = self._directory / f"{datetime.fromtimestamp(seconds, UTC):{_TIME}}-{token:016x}"
-                self._directory.mkdir(mode=0o700, exist_ok=True)
-                self._delete_incomplete()
-                try:
-                    self._write(self._incomplete)
-                    self._incomplete.rename(path)
-                finally:
-                    self._delete_incomplete()
-                _log.info("saved a safety copy in %(path)s", log_event("safety_copy_saved", path=path))
-                copy = SafetyCopy(str(path), 1000 * seconds, token)
-            # A retry syncs too, because the earlier attempt may have failed here.
-            sync_directory(self._directory)
-            sync_directory(self._data_dir)
-            return copy
-
-    def _write(self, target: Path) -> None:
-        target.mkdir(mode=0o700)
-        self._checkpoint(target / STORE)
-        replace_file(target / STORE / FENCED_FILE, _FENCE)
-        for name in (IDENTITY_FILE, CLUSTER_FILE, POWER_FILE, SECRETS):
-            _copy(self._data_dir / name, target / name)
-        sync_directory(target)
 
     async def expire(self, wall_ms: Callable[[], int]) -> None:
         """Delete each copy when it expires. Runs until cancelled."""
@@ -147,13 +115,59 @@ class DiskSafetyCopies:
                         sync_directory(self._directory)
                         self._delete_incomplete()
             except OSError as error:
-                _log.warning("cannot delete a safety copy: %(why)s", log_event("safety_copy_not_deleted", why=error))
+                _log.warning(
+                    "cannot delete an expired copy of a data directory: %(why)s",
+                    log_event("safety_copy_not_deleted", why=error),
+                )
                 return DELETE_RETRY_MS
         return pause_ms
 
     def _delete_incomplete(self) -> None:
         with suppress(FileNotFoundError):
             shutil.rmtree(self._incomplete)
+
+
+class DiskSafetyCopies(ExpiringCopies):
+    """The `SafetyCopies` in a data directory. checkpoint: see `RocksEngine.checkpoint`."""
+
+    def __init__(self, data_dir: Path, checkpoint: Callable[[Path], None]) -> None:
+        super().__init__(data_dir / SAFETY_COPIES)
+        self._data_dir = data_dir
+        self._checkpoint = checkpoint
+
+    async def save(self, token: int, wall_ms: int) -> SafetyCopy:
+        try:
+            return await asyncio.to_thread(self._save, token, wall_ms)
+        except OSError as error:
+            kind = StorageFull if error.errno in FULL else StorageError
+            raise kind(f"cannot write to {self._directory}: {error}") from error
+
+    def _save(self, token: int, wall_ms: int) -> SafetyCopy:
+        with self._lock:
+            copy = reusable(self.existing(), token, wall_ms)
+            if copy is None:
+                path = self._directory / copy_name(token, wall_ms)
+                self._directory.mkdir(mode=0o700, exist_ok=True)
+                self._delete_incomplete()
+                try:
+                    self._write(self._incomplete)
+                    self._incomplete.rename(path)
+                finally:
+                    self._delete_incomplete()
+                _log.info("saved a safety copy in %(path)s", log_event("safety_copy_saved", path=path))
+                copy = SafetyCopy(str(path), wall_ms // 1000 * 1000, token)
+            # A retry syncs too, because the earlier attempt may have failed here.
+            sync_directory(self._directory)
+            sync_directory(self._data_dir)
+            return copy
+
+    def _write(self, target: Path) -> None:
+        target.mkdir(mode=0o700)
+        self._checkpoint(target / STORE)
+        replace_file(target / STORE / FENCED_FILE, _FENCE)
+        for name in (IDENTITY_FILE, CLUSTER_FILE, POWER_FILE, SECRETS):
+            _copy(self._data_dir / name, target / name)
+        sync_directory(target)
 
 
 def _copy(source: Path, target: Path) -> None:

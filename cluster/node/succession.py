@@ -6,7 +6,7 @@ its own name and an empty data directory, so the registry's rule that no identit
 Invariants:
 - An instance that has run or named a node starts no successor. A pod whose node is decommissioned therefore stays out of the
   cluster, however often its container restarts.
-- A node that has data is succeeded only if the cluster has removed it, and its files are moved, never deleted.
+- A node that has data is succeeded only if the cluster has removed it, and its files are kept as long as a safety copy.
 - No node starts in a directory whose files were moved only in part.
 """
 
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 import re
+import secrets
 import tempfile
 from contextlib import suppress
 from dataclasses import replace
@@ -36,6 +37,8 @@ from cluster.node.membership.data_directory import (
     load_directory_identity,
     own_entries,
 )
+from cluster.node.membership.join_server import wall_ms
+from cluster.node.safety_copies import DAY_MS, KEEP_MS, copy_name
 from cluster.shard.storage.reserve import RESERVE_FILE
 
 SUFFIX_DIGITS: Final = 6
@@ -126,9 +129,10 @@ def _finish_moves(path: Path) -> None:
             entry.rename(target / entry.name)
         sync_directory(target)
         sync_directory(path)
-        kept = target.rename(target.with_suffix(""))
+        predecessor = target.with_suffix("").stem
+        kept = target.rename(target.with_name(f"{predecessor}.{copy_name(secrets.randbits(64), wall_ms())}"))
         sync_directory(kept.parent)
         _log.warning(
-            "the files of the previous node were moved to %(moved_to)s; delete them once you no longer need them",
-            log_event("predecessor_kept", moved_to=kept),
+            "the files of the previous node were moved to %(moved_to)s, and are deleted after %(days)d days",
+            log_event("predecessor_kept", moved_to=kept, days=KEEP_MS // DAY_MS),
         )

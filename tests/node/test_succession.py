@@ -9,6 +9,7 @@ from cluster.errors import ConfigurationInvalid, IdentityFenced, NodeRemoved
 from cluster.foundation.config import load
 from cluster.node import succession
 from cluster.node.membership.data_directory import identity_for_joining, load_directory_identity
+from cluster.node.safety_copies import KEEP_MS, ExpiringCopies
 from cluster.node.succession import prepare_successor, record_instance, resolve_node
 
 REMOVED = NodeRemoved("removed")
@@ -93,6 +94,17 @@ def test_the_reserve_of_a_predecessor_is_freed(used):
     (used / "store" / succession.RESERVE_FILE).write_bytes(b"reserved")
     prepare_successor(instance(used, "new"), REMOVED)
     assert [contents(each) for each in (used / "predecessors").iterdir()] == [before]
+
+
+def test_the_files_of_a_predecessor_expire_unless_an_earlier_release_has_kept_them(used, monkeypatch):
+    monkeypatch.setattr(succession, "wall_ms", lambda: 5_000)
+    prepare_successor(instance(used, "new"), REMOVED)
+    earlier = used / "predecessors" / "moot-1.k3_x9a2b"
+    earlier.mkdir()
+    copies = ExpiringCopies(used / "predecessors")
+    assert copies.delete_expired(KEEP_MS) == 5_000
+    copies.delete_expired(KEEP_MS + 5_000)
+    assert list((used / "predecessors").iterdir()) == [earlier]
 
 
 def test_each_stage_of_a_move_is_durable_before_the_next_begins(used, monkeypatch):
