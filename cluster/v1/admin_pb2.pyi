@@ -8865,26 +8865,6 @@ class ArchivedBase(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    @_typing.final
-    class ErasedEntry(_message.Message):
-        DESCRIPTOR: _descriptor.Descriptor
-
-        KEY_FIELD_NUMBER: _builtins.int
-        VALUE_FIELD_NUMBER: _builtins.int
-        key: _builtins.str
-        value: _builtins.bytes
-        def __init__(
-            self,
-            *,
-            key: _builtins.str = ...,
-            value: _builtins.bytes = ...,
-        ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        def WhichOneof(self, oneof_group: _Never) -> None: ...
-
     INDEX_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     THROUGH_FIELD_NUMBER: _builtins.int
@@ -8892,7 +8872,7 @@ class ArchivedBase(_message.Message):
     FORKS_FIELD_NUMBER: _builtins.int
     LINES_FIELD_NUMBER: _builtins.int
     STAGED_FIELD_NUMBER: _builtins.int
-    ERASED_FIELD_NUMBER: _builtins.int
+    PURGED_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """The index of the last log entry that every checkpoint in the base backup reflects."""
     term: _builtins.int
@@ -8905,6 +8885,8 @@ class ArchivedBase(_message.Message):
     """The number of log entries after the base backup that were sent in advance, and that the node installs together with the
     base backup. See `AppendArchivedRequest.staged`.
     """
+    purged: _builtins.bytes
+    """The base backup's summary of purged documents, in an internal format."""
     @_builtins.property
     def forks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The log indexes of the shard's earlier recoveries."""
@@ -8912,10 +8894,6 @@ class ArchivedBase(_message.Message):
     @_builtins.property
     def lines(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The timeline that each of those recoveries started."""
-
-    @_builtins.property
-    def erased(self) -> _containers.ScalarMap[_builtins.str, _builtins.bytes]:
-        """The hashes of the shard's erased keys, as the base backup lists them."""
 
     def __init__(
         self,
@@ -8927,11 +8905,11 @@ class ArchivedBase(_message.Message):
         forks: _abc.Iterable[_builtins.int] | None = ...,
         lines: _abc.Iterable[_builtins.int] | None = ...,
         staged: _builtins.int = ...,
-        erased: _abc.Mapping[_builtins.str, _builtins.bytes] | None = ...,
+        purged: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["erased", b"erased", "forks", b"forks", "index", b"index", "lines", b"lines", "staged", b"staged", "term", b"term", "through", b"through", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forks", b"forks", "index", b"index", "lines", b"lines", "purged", b"purged", "staged", b"staged", "term", b"term", "through", b"through", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

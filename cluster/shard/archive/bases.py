@@ -17,6 +17,7 @@ from cluster.ids import LogIndex, Term
 from cluster.raft.lineage import Lineage
 from cluster.shard.archive.names import BaseName, code_name
 from cluster.shard.archive.objects import FORMAT, FORMAT_MIN, check_identity, seal, unseal
+from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord
 
 FILE_HASH_BYTES = 32
 Records = list[tuple[bytes, bytes]]
@@ -47,7 +48,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all commands before this time,
     which may be later than `now_ms` if the shard was idle.
     codes: the hashes of the bundles that the base needs, for audits; empty before release 0.4.
-    erased: the markers of each space (`cluster.shard.model.purge_summary`); empty before release 0.9.
+    erased, floors: the markers and the floor of each space (`cluster.shard.model.purge_summary`); empty before release 0.9.
     """
 
     objects: int
@@ -62,11 +63,17 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     began_ms: int = 0
     codes: tuple[bytes, ...] = ()
     erased: tuple[tuple[str, bytes], ...] = ()
+    floors: tuple[tuple[str, PurgeBounds], ...] = ()
 
     @property
     def lineage(self) -> Lineage:
         """The lineage of the history to which the base belongs."""
         return Lineage(self.recovered, self.lines)
+
+    @property
+    def purged(self) -> PurgeRecord:
+        """The floors and markers of a replica that is loaded from the base."""
+        return PurgeRecord(dict(self.floors), erased=dict(self.erased))
 
 
 def encode_records(

@@ -67,7 +67,7 @@ class Salvage:
     log.
     last_index, last_term, configuration: the index, term and Raft configuration at the end of the remaining log.
     splits: the entry and log index of each split after `applied`.
-    erased: the markers of erased keys.
+    purged: the record of its purges.
     damaged_through: the last entry that is deleted from the end of the log, or 0 if none is.
     is_lossless: whether truncating the start of the log removes all corruption, so that the replica keeps its vote and all its
     entries.
@@ -82,7 +82,7 @@ class Salvage:
 
         Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
         AppliedBound(records, 0)
-        self.erased = read_purged(records).erased
+        self.purged = read_purged(records)
         if damage := records.transfer_note(keys.SHARD_DAMAGED):
             raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
 

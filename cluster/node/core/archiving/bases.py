@@ -32,6 +32,7 @@ from cluster.shard.archive.objects import Upload
 from cluster.shard.map.hashing import Interval
 from cluster.shard.model.document import CheckpointHead, decode_head, packs_of
 from cluster.shard.model.entries import plain_row
+from cluster.shard.model.purge_summary import PurgeBounds
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage.keys import document_of
 
@@ -79,6 +80,7 @@ class Base:
     term, time_ms: the term and the shard's time at the base's point.
     began_ms, commands: the shard's time and the replica's command count when the base was started.
     through: the highest log index that any checkpoint read so far includes, or that may have purged one.
+    floors: the shard's floors when the base was started. Later ones could refer to entries that a restore omits.
     saved: whether every checkpoint on disk is complete up to the point.
     files: the hashes of the large files that the shard's documents reference.
     files_after: the cursor for reading `files`; None when done.
@@ -104,6 +106,7 @@ class Base:
     began_ms: int
     commands: int
     through: LogIndex
+    floors: dict[str, PurgeBounds]
     saved: bool = False
     files: list[bytes] = field(default_factory=list)
     files_after: bytes | None = b""
@@ -283,6 +286,7 @@ class BaseWriter:
                 began_ms=self._context.clocks.time_of(replica, now_ms),
                 commands=replica.commands_run,
                 through=point,
+                floors=replica.cache.purged.floors,
             )
             self._save(self._base, now_ms)
             return
@@ -395,6 +399,7 @@ class BaseWriter:
                 base.began_ms,
                 tuple(sorted(base.codes)),
                 tuple(sorted(base.replica.cache.purged.erased.items())),
+                tuple(sorted(base.floors.items())),
             )
             base.on_its_way = 1
             self._due_ms = math.inf

@@ -36,7 +36,7 @@ from cluster.raft.state import NOBODY
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.map.map import Shard
 from cluster.shard.messages.ready import InviteItem
-from cluster.shard.model.purge_summary import Markers
+from cluster.shard.model.purge_summary import NOTHING_PURGED, PurgeRecord
 from cluster.shard.persistence.snapshot import Piece, ShardMetadata
 from cluster.shard.recovery.plan import ShardRecovery
 from cluster.shard.recovery.surveys import Continuation
@@ -57,7 +57,7 @@ class BasePoint:
     time_ms: int = 0
     lineage: Lineage = UNFORKED
     staged: int = 0
-    erased: Markers = field(default_factory=dict)
+    purged: PurgeRecord = NOTHING_PURGED
 
 
 @dataclass(slots=True)
@@ -165,7 +165,7 @@ class ArchivedReplicas:
         replica.stored.erase_own_history(order.shard, order.end, turn.batch)
         meta = SnapshotMeta(base.index, base.term, configuration, base.index)
         replica.stored.switch(meta, ShardMetadata(base.time_ms), applied=LogIndex(0), resets_log=True, turn=turn)
-        replica.stored.adopt_purges({}, base.erased, turn.batch)
+        replica.stored.adopt_purges(base.purged.floors, base.purged.erased, turn.batch)
         replica.stored.note_damage("", turn.batch)
         replica.isolations.forget(turn.batch)
         replica.log.persist(turn.batch, Persist(term, 0, HardState(term, NOBODY, tuple(staged.timelines)), None, runs, None))
@@ -199,7 +199,7 @@ class ArchivedReplicas:
         for run in runs:
             self.stage(order.shard, run, timelines.get(run.first_index, 0))
         base = BasePoint(
-            salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs), salvage.erased
+            salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs), salvage.purged
         )
         self.install(order, continuation, base, now_ms)
         return b""

@@ -19,6 +19,7 @@ from cluster.shard.map.hashing import HASH_SPACE, key_hash
 from cluster.shard.map.map import Placement, Shard, Split
 from cluster.shard.map.recoveries import IDS_SKIPPED, RecoveredShard, Recovery
 from cluster.shard.model.entries import Isolation, decode_split
+from cluster.shard.model.purge_summary import PurgeRecord
 from cluster.shard.recovery.plan import Cession, ShardRecovery
 from cluster.shard.recovery.surveys import NO_GAP, Ceilings, DocumentEntry
 from cluster.shard.storage.refused_heals import RefusedHeal
@@ -377,7 +378,7 @@ def test_a_base_is_not_installed_if_the_replica_or_the_entries_no_longer_match(n
 @pytest.mark.parametrize(("at", "last"), [(AT, 15), (AT + 1, 20)])
 def test_a_range_takes_the_entries_of_its_ancestor_only_up_to_its_split(node, at, last):
     salvage = build_salvage(splits=[(Stub(split=Split(1, at, 2)), 15)], configuration=configure(1, recovered=(4, 12)))
-    salvage.erased = {"tally": b"a marker"}
+    salvage.purged = PurgeRecord(erased={"tally": b"a marker"})
     salvage.read_unapplied = Spy(side_effect=[DAMAGE, (3, runs := [Run(11, 3, [b""]), Run(12, 4, [b""])])])
     node.survivors.read_stopped = lambda *_: (salvage, [])
     order, loader = replace(ORDER, shard=2, start=AT), node.loader
@@ -390,5 +391,5 @@ def test_a_range_takes_the_entries_of_its_ancestor_only_up_to_its_split(node, at
     salvage.read_unapplied.assert_called_with(last)
     assert loader.stage.mock_calls == [call(2, runs[0], 0), call(2, runs[1], 2)]
     assert loader.install.call_args.args[2] == BasePoint(
-        10, 3, last, 0, configure(1, recovered=(4,)).lineage, 2, salvage.erased
+        10, 3, last, 0, configure(1, recovered=(4,)).lineage, 2, salvage.purged
     )

@@ -145,7 +145,22 @@ def test_a_replica_that_is_recovered_from_a_base_remembers_erased_keys():
         del store.objects[name]
 
     assert recover(world, "n2", "n3", store=store).shards[-1].origin is Origin.ARCHIVE
-    assert world.nodes["n1"].core.replicas[shard].cache.purged.was_erased(DocumentId("tally", "a"))
+    cache = world.nodes["n1"].core.replicas[shard].cache
+    assert cache.purged.was_erased(DocumentId("tally", "a"))
+    assert cache.floor("tally").epoch == 1
+
+
+@pytest.mark.slow
+def test_a_creation_that_was_purged_before_a_base_does_not_run_again_after_a_restore():
+    core = CoreConfig(tombstones_kept_ms=KEPT_MS, archive=ArchiveConfig(every_ms=100, base_every_ms=300))
+    world, client = tallies("b", nodes=1, shards=1, core=core)
+    store = Store(world)
+    once = {"session": session_id(1, world.wall_ms), "sequence": 1}
+    client.result(Kind.CREATE, "a", **once)
+    client.result(Kind.ERASE, "a", "", ERASURE)
+    store.run(3_000)
+    client = restored(store, cluster_id=b"another").client()
+    assert reason_of(client.insist(Kind.CREATE, "a", **once)) == "OUTCOME_UNKNOWN"
 
 
 def test_a_space_that_decides_for_nobody_purges_and_reuses_its_keys():
