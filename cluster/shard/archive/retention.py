@@ -38,7 +38,7 @@ from cluster.shard.map.hashing import HASH_SPACE
 CLEAR_AFTER_DAYS: Final = 5
 """The maximum number of days after `archive_days` until erased data expires. Two bases must follow the erasure, each within a
 day. Retention runs once a day, and deletes a large file a day after the last base that references it. Expiry takes longer if
-the cluster receives no writes at all, or if a shard that changes gets no base.
+a shard that changes gets no base.
 """
 
 
@@ -99,8 +99,8 @@ def needed_for(
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
     bases: all complete bases.
-    now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
-    clock nor a long outage of the cluster expires anything.
+    now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so that this
+    node's clock alone expires nothing.
     timelines: the current timeline of each shard, according to its leader. The bases alone do not always show that a recovery
     has abandoned a shard or a timeline.
     recovered_ms: the time of the last recovery. Its fork may precede the bases that would be kept.

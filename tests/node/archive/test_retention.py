@@ -128,15 +128,15 @@ def test_an_archive_is_sound_after_each_object_that_is_deleted(written: Written,
     assert restored(left, at_ms=begins.timestamp() * 1000)
 
 
-def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_an_erased_key_leaves_the_archive_of_an_idle_cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("cluster.node.core.retention.purger.ROUND_MS", 200.0)
-    world, store, client = started(ArchiveConfig(every_ms=200, base_every_ms=500), cluster_id=bytes.fromhex(CLUSTER))
+    config = ArchiveConfig(every_ms=200, base_every_ms=500, kept_ms=KEPT * DAY_MS)
+    world, store, client = started(config, cluster_id=bytes.fromhex(CLUSTER))
     gone, reused = DocumentId("tally", "private-key"), "reused"
     client.create(gone.key, reused)
     for key in (gone.key, reused):
         client.result(Kind.ERASE, key, "", {"reason": "on request"})
     for day in range(DAYS + 1):
-        add(client, store, 1)
         store.run(1_000)
         if day == 2:
             client.create(reused)
@@ -156,7 +156,11 @@ def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_p
     traces = set(filter(mentions, store.objects))
     assert {name.partition("/")[0] + "/" for name in traces} == {BASES, LOGS, ERASED}
     verdicts = judge_objects(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, world.wall_ms + DAYS * DAY_MS, KNOWN)
-    assert traces <= {name for name, is_outdated in verdicts if is_outdated}
+    expired = {name for name, is_outdated in verdicts if is_outdated}
+    assert traces <= expired
+    for name in expired:
+        del store.objects[name]
+    assert record(restored(store), reused) == record(world, reused)
 
 
 @pytest.mark.extended

@@ -3,7 +3,8 @@
 Shards without a base come first, and among them the active ones. The rest are ordered by when their next base became due: after
 a number of commands, to bound replay time, or a day after the last base if anything has changed.
 
-A shard is examined only when it changes, so an idle shard with a base costs nothing.
+A shard is examined only when it changes, so an idle shard with a base costs nothing. The retention period ends at the newest
+base, so the system shard of an archive that expires gets a daily base even if it is idle.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ import heapq
 import math
 from collections.abc import Callable, Mapping
 
-from cluster.ids import ShardId
+from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.clocks import Clocks
 from cluster.shard.replica import ShardReplica
 
@@ -22,16 +24,13 @@ _WITHOUT_MS = -1.0
 
 
 class BaseQueue:
-    """A priority queue of the shards that need a new base backup.
+    """A priority queue of the shards that need a new base backup."""
 
-    commands, every_ms: the number of commands and the time after which a shard needs a new base. See `base_commands` and
-    `base_every_ms` in `ArchiveConfig`.
-    """
-
-    def __init__(self, clocks: Clocks, commands: int, every_ms: float) -> None:
+    def __init__(self, clocks: Clocks, config: ArchiveConfig) -> None:
         self._clocks = clocks
-        self._commands = commands
-        self._every_ms = every_ms
+        self._commands = config.base_commands
+        self._every_ms = config.base_every_ms
+        self._expires = config.kept_ms < math.inf
         self._planned: dict[ShardId, float] = {}
         """When each shard's next base is due."""
         self._queue: list[tuple[float, ShardId]] = []
@@ -83,13 +82,17 @@ class BaseQueue:
                 break
         return None
 
+    def dates_archive(self, replica: ShardReplica) -> bool:
+        """Whether a shard's bases must keep the retention period moving."""
+        return self._expires and replica.id == SYSTEM_SHARD
+
     def _due_ms(self, replica: ShardReplica, now_ms: float) -> float:
         hold = replica.archive
         assert hold is not None, "archiving is on"
         base = hold.archived.base
         if not base:
             due_ms = _IN_USE_MS if len(replica.cache) else _WITHOUT_MS
-        elif replica.applied <= base:
+        elif replica.applied <= base and not self.dates_archive(replica):
             return math.inf
         elif replica.commands_run - hold.commands_based >= self._commands:
             due_ms = now_ms

@@ -173,7 +173,7 @@ class BaseWriter:
         self._object_bytes = config.object_bytes
         self._read_bytes = min(READ_BYTES, config.object_bytes)
         self._bucket = TokenBucket(config.base_bytes_per_second, self._read_bytes, 0.0)
-        self._queue = BaseQueue(context.clocks, config.base_commands, config.base_every_ms)
+        self._queue = BaseQueue(context.clocks, config)
 
         self._code = code
         code.arrived = self._code_arrived
@@ -274,6 +274,9 @@ class BaseWriter:
             if replica.cache.unready.doubts.documents or replica.cache.unready.parked or _may_offload_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
+            if self._queue.dates_archive(replica) and self._advance_time(replica, now_ms):
+                self._queue.postpone(replica, now_ms, LOOK_AT_REPLICA_MS)
+                continue
             self._number += 1
             timeline = raft.configuration.lineage.timeline
             self._base = Base(
@@ -290,6 +293,19 @@ class BaseWriter:
             )
             self._save(self._base, now_ms)
             return
+
+    def _advance_time(self, replica: ShardReplica, now_ms: float) -> bool:
+        """Propose an entry with the current time if the shard has been idle. Return whether one was proposed."""
+        assert replica.archive is not None, "archiving is on"
+        time_ms = self._context.clocks.time_of(replica, now_ms)
+        is_current = replica.applied > replica.archive.archived.base and time_ms - replica.applier.now_ms < self._every_ms / 2
+        if is_current or not replica.archive.archived.base:
+            return False
+        with self._context.work_for(replica):
+            replica.proposer.clock.keep(now_ms, time_ms)
+            index = replica.proposer.propose_now([], now_ms, self._context.turn)
+            self._context.replica_changed(replica, now_ms)
+        return index is not None
 
     def _save(self, base: Base, now_ms: float) -> None:
         """Save the next checkpoints that are behind the point. They are readable in the next turn."""

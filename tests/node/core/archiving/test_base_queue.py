@@ -8,6 +8,7 @@ import pytest
 
 from cluster.ids import LogIndex, ShardId
 from cluster.node.core.archiving.base_queue import BaseQueue
+from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.clocks import Clocks
 from cluster.shard.archive_progress import ArchiveProgress, Backlog, LogHold
 
@@ -20,7 +21,7 @@ class Shards:
 
     def __init__(self) -> None:
         self.replicas: dict = {}
-        self.queue = BaseQueue(Clocks(), commands=1_000, every_ms=DAY_MS)
+        self.queue = BaseQueue(Clocks(), ArchiveConfig(base_commands=1_000, base_every_ms=DAY_MS))
 
     def add(
         self, shard: int, *, base: int = 0, based_ms: int = NOW_MS, applied: int = 100, commands: int = 0, in_use: bool = False

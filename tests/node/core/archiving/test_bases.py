@@ -108,6 +108,15 @@ def test_a_shard_gets_a_new_base_after_some_time_unless_it_is_idle() -> None:
     assert sorted(len(store.bases(shard)) for shard in SHARDS) == [1, 1, 2]
 
 
+def test_the_newest_base_of_an_idle_cluster_stays_recent_if_its_archive_expires() -> None:
+    """The retention period ends at that base, so erased data would otherwise stay forever."""
+    world, store, _ = started(ArchiveConfig(every_ms=100, base_every_ms=2_000, kept_ms=DAY_MS))
+    store.run(7_500)
+    assert sorted(len(store.bases(shard)) for shard in SHARDS) == [1, 1, 4]
+    assert len({name.point for name, _, _ in store.bases(SYSTEM_SHARD)}) == 4, "retention tells bases apart by their points"
+    assert world.wall_ms - store.bases(SYSTEM_SHARD)[-1][1].now_ms <= 2_000
+
+
 def test_a_base_omits_unreadable_history() -> None:
     """The records are whole, so the leader goes on."""
     world, store, client = started(ArchiveConfig(every_ms=100, base_every_ms=3_000))
