@@ -191,8 +191,9 @@ def judge_objects(
         for part in parts or ():
             _check_known(known, name, part.shard, part.timeline, day)
         if parts is None or needed.has_log(parts):
-            needed = needed.with_log_of(day)
             kept.append(parts)
+            if parts is None or needed.has_log(part for part in parts if part.shard in known.timelines):
+                needed = needed.with_log_of(day)  # the log of an abandoned shard never expires, so it must not keep later files
         else:
             logs.append(name)
         yield name, False

@@ -25,6 +25,7 @@ from cluster.node.node import Node
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.verify import verify
 from cluster.raft.lineage import UNFORKED
+from cluster.raft.messages import Run
 from cluster.shard.archive.bases import decode_end, encode_end
 from cluster.shard.archive.files import FileName
 from cluster.shard.archive.hints import FileReuseHint
@@ -266,6 +267,17 @@ def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: W
     for name in kept + deleted:
         folder.create(name, b"")
     assert sorted(name for name in outdated(written, folder) if name.startswith((FILES, HINTS))) == deleted
+
+
+@pytest.mark.parametrize(
+    "expired", [FILES, pytest.param(LOGS, marks=pytest.mark.xfail(reason="docs/internals/known-faults.md"))]
+)
+def test_a_shard_that_a_recovery_has_abandoned_keeps_no_data(written: Written, folder: ObjectStore, expired: str) -> None:
+    long_ago_ms = written.now_ms - 2 * DAYS * DAY_MS
+    names = {LOGS: log_name(long_ago_ms, "n9", 1, 1), FILES: str(FileName("a" * 64, 0, day_of(long_ago_ms + DAY_MS)))}
+    folder.create(names[LOGS], encode_log(CLUSTER, 1, [(part_of(3, UNFORKED, 5, 5), [Run(5, 1, [b""])])]))
+    folder.create(names[FILES], b"")
+    assert (names[expired], True) in judge_objects(folder, CLUSTER, KEPT, written.now_ms, KNOWN._replace(highest_shard=3))
 
 
 def test_old_commands_are_deleted_at_the_same_age_as_other_data(written: Written, folder: ObjectStore) -> None:
