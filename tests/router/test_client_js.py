@@ -66,6 +66,7 @@ FAILURES = [
     Failure("OUTCOME_UNKNOWN", "", False, "unknown"),
     Failure("PERMISSION_DENIED", "", False, "no", 0, {"consumed": "yes"}),
     Failure("INVALID_ARGUMENTS", "", False, "no"),
+    Failure("OVERLOADED", "", True, "no", 50, {"limit": "open_operations_max"}),
 ]
 ENDINGS = [
     *FAILURES[2:5],

@@ -278,6 +278,8 @@ class ClientSession:
         elif failure.reason == InvalidArguments.reason or (not request.version and not failure.retryable):
             watch.refuse(request.version)
             self._effects.happened.append(ArgumentsRefused(watch.watch, request.version, failure))
+        elif not request.version and failure.details.get("limit") == "open_operations_max":
+            self._on_asked(request)  # after any other failure the gateway has the value, and reopens the watch with it
         elif watch.shown_version != request.version and request.version:
             self._close_subscription(watch)
             self._subscribe_later(watch, failure)

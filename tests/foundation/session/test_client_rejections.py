@@ -17,6 +17,7 @@ from tests.foundation.session.client_bench import SETTINGS, UNAVAILABLE, answers
 
 INVALID = failure_of(InvalidArguments("no such view"))
 TOO_LARGE = Failure("TOO_LARGE", "", False, "no")
+CROWDED = Failure("OVERLOADED", "", True, "no", 50, {"limit": "open_operations_max"})
 ELSEWHERE = failure_of(LeaderOutOfReach("try another gateway"))
 
 
@@ -44,6 +45,7 @@ def reject(bench, operation, failure):
         (ArgumentsChanged(1, b"second", 1), TOO_LARGE, ([], [Kind.UNWATCH, Kind.WATCH]), (b"second", "")),
         (PresenceChanged(1, b"here"), TOO_LARGE, ([0], []), (b"first", "")),
         (PresenceChanged(1, b"here"), UNAVAILABLE, ([], []), (b"first", "here")),
+        (PresenceChanged(1, b"here"), CROWDED, ([], [Kind.PRESENT]), (b"first", "here")),
     ],
 )
 def test_a_refused_change_is_dropped_and_one_that_failed_otherwise_is_kept(bench, change, failure, outcome, kept):

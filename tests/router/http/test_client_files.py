@@ -15,7 +15,7 @@ import pytest
 from tests.router.http_serving import browsing
 from tests.router.javascript import SERVED, STATIC
 
-COMPRESSED_BYTES_MAX = 15_600
+COMPRESSED_BYTES_MAX = 15_700
 """Every page waits for it."""
 
 

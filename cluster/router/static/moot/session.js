@@ -536,6 +536,8 @@ export class Session {
       if (version) watch.refuse(version); // they are replaced; but the newer ones may be refused too
     } else if (error.reason === "INVALID_ARGUMENTS" || (!version && !error.retryable)) {
       this.refuse(watch, version, error);
+    } else if (!version && error.details?.limit === "open_operations_max") {
+      this.wanted(asked); // after any other failure the gateway has the value, and reopens the watch with it
     } else if (version && watch.shownVersion !== version) {
       this.closeSubscription(watch);
       this.subscribeLater(watch, error);
