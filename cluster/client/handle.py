@@ -237,9 +237,10 @@ def translating_mismatches(space: str) -> Iterator[None]:
 def payload_of(parameters: Mapping[str, Any], omitted: Sequence[str]) -> dict[str, Any]:
     """Convert parameters to JSON form.
 
-    Those in `omitted` are dropped if they are None, so that the handler's defaults apply.
+    Those that are `...` are dropped, so that the handler's defaults apply. So are those in `omitted` that are None.
     """
-    given = {name: value for name, value in parameters.items() if value is not None or name not in omitted}
+    given = {name: value for name, value in parameters.items() if value is not ...}
+    given = {name: value for name, value in given.items() if value is not None or name not in omitted}
     payload: dict[str, Any] = plain(given)
     return payload
 

@@ -32,6 +32,7 @@ FORMATS: Final = {name: each for each, kind in SCALARS.items() if (name := kind.
 """The Python class for each `format` in a schema."""
 _STANDARD: Final = {
     "collections.abc": ("Mapping", "Sequence"),
+    "types": ("EllipsisType",),
     "typing": ("Any", "Final", "Literal", "NamedTuple", "NotRequired", "TypeAlias", "TypedDict"),
 } | {
     module: tuple(sorted(each.__name__ for each in FORMATS.values() if each.__module__ == module))
@@ -412,7 +413,7 @@ class _Writer:
             return f"{name}: {kind}"
         if _left_out(schema):
             return f"{name}: {kind if kind.endswith(' | None') else f'{kind} | None'} = None"
-        return f"{name}: {kind} = {_literal(schema['default'])}"
+        return f"{name}: {kind} | {self._use_import('EllipsisType')} = ..."
 
 
 def _members_of(schema: Schema) -> set[str]:
@@ -427,8 +428,8 @@ def _literal(value: object) -> str:
 
 
 def _left_out(schema: Schema) -> bool:
-    """Whether None stands for the handler's default, in which case the parameter is not sent."""
-    return optional(schema) is None or schema.get("default") is None or not isinstance(schema["default"], str | int | float)
+    """Whether None stands for the handler's default, in which case the parameter is not sent. Otherwise `...` does."""
+    return optional(schema) is None or schema.get("default") is None
 
 
 def _signature(name: str, parameters: list[str], result: str, indent: str, how: str) -> list[str]:

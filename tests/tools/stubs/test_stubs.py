@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import TypedDict
+from unittest.mock import Mock, call
 from uuid import UUID
 
 import pytest
@@ -187,6 +188,20 @@ def test_parameters_and_messages_named_like_types_do_not_shadow_them() -> None:
     assert "from datetime import date as date_2, datetime as datetime_\n" in python
     assert "async def book(self, *, date: date_2, datetime: datetime_) -> date_2:\n" in python
     assert "        answer: date_2 = await" in python
+
+
+def test_none_is_sent_unless_the_parameter_cannot_hold_it_or_has_it_as_its_default(tmp_path: Path) -> None:
+    source = (
+        "from cluster import Command, Document, anyone, on\nclass Shelf(Document):\n    gate = anyone\n    @on.message\n"
+        "    def put(self, ctx: Command, at: tuple[int, int] | None = (0, 0), to: str | None = None, n: int = 1) -> None: ...\n"
+    )
+    path = tmp_path / "shelf_client.py"
+    path.write_text(python_stub(BundleLoader().load(from_source(source).encode()).schema(), "shelf", blocking=True))
+    document = Mock()
+    shelf = loaded(path).Shelf(document)
+    shelf.put()
+    shelf.put(at=None, to=None, n=None)
+    assert document.send.call_args_list == [call("put", {}), call("put", {"at": None})]
 
 
 def test_a_schema_has_the_fields_of_refusals_and_the_defaults_of_parameters() -> None:
