@@ -16,6 +16,17 @@ class Board(Document, space="boards"):
     @read.gate
     def enter(self, who: Principal) -> bool:
         {}
+    def is_listed(self, who: Principal) -> bool:
+        return who in self.bans.get([])
+    def is_unlisted(self, who: Principal) -> bool:
+        return not self.is_listed(who)
+    def is_cleared(self, who: Principal) -> bool:
+        return self.bans.present and (self.is_unlisted(who) or not self.is_cleared(who))
+    @property
+    def listed(self) -> list[Principal]:
+        return self.bans.get([])
+def is_unlisted(who: Principal, board: Board) -> bool:
+    return who not in board.bans.get([])
 """
 
 
@@ -29,6 +40,13 @@ class Board(Document, space="boards"):
         "return not any(each == who for each in self.bans.get([]))",
         "if who in self.bans.get([]):\n            return False\n        return True",
         "if not self.bans.get(None):\n            return True\n        return False",
+        "return all(each != who for each in self.bans.get([]))",
+        "listed = set(self.bans.get([])); return who not in listed",
+        "bans = self.bans; is_listed = who in bans.get([]); return not is_listed",
+        "return not self.is_listed(who)",
+        "return self.is_unlisted(who)",
+        "return who not in self.listed",
+        "return is_unlisted(who, self)",
     ],
 )
 def test_a_gate_that_an_empty_link_opens_is_rejected_but_still_loads(body):
@@ -45,23 +63,17 @@ def test_a_gate_that_an_empty_link_opens_is_rejected_but_still_loads(body):
         "return self.bans.present and who not in self.bans.get([])",
         "return not self.bans.present or who not in self.bans.get([])",
         "if who not in self.bans.get([]):\n            return False\n        return True",
+        "bans = self.bans; return bans.present and who not in bans.get([])",
+        "listed = self.bans.get([]); listed = listed or [who]; return who not in listed",
+        "return not self.is_unlisted(who)",
+        "return self.is_cleared(who)",
     ],
 )
 def test_a_gate_that_denies_without_a_value_or_says_what_it_means_is_accepted(body):
     assert deployed(SOURCE.format(body), "document:Board")
 
 
-CREATED = (
-    SOURCE.replace('space="boards"', 'space="boards", on_missing="create"')
-    + """
-    def is_listed(self, who: Principal) -> bool:
-        return who in self.bans.get([])
-    def is_unlisted(self, who: Principal) -> bool:
-        return not self.is_listed(who)
-def is_unlisted(board: Board, who: Principal) -> bool:
-    return who not in board.bans.get([])
-"""
-)
+CREATED = SOURCE.replace('space="boards"', 'space="boards", on_missing="create"')
 
 
 @pytest.mark.parametrize(
@@ -82,11 +94,10 @@ def test_a_gate_that_fails_closed_may_read_a_link_while_a_first_use_creates_the_
 @pytest.mark.parametrize(
     "body",
     [
-        "return not self.is_listed(who)",
-        "return self.is_unlisted(who)",
-        "return is_unlisted(self, who)",
+        "return self.is_listed(who) is False",
+        "return is_unlisted(who, self) is True",
         "return who in self.bans.get([who])",
-        "listed = self.bans.get([])\n        return who in listed or not listed",
+        "listed = self.bans.get([])\n        return who in listed or listed == []",
         "return who in self.bans.get([]) or len(self.bans.get([])) < 3",
     ],
 )

@@ -55,7 +55,7 @@ _DEPTH_MAX: Final = 40
 """Bounds the recursion through long chains of attributes and variables."""
 _ITERATORS: Final = frozenset({"enumerate", "filter", "iter", "map", "reversed", "zip"})
 _SEQUENCES: Final = (list, set, frozenset, OrderedSet, Table)
-_KEEPS_RESULT: Final = ("on.", "read.", "staticmethod", "classmethod")
+_KEEPS_RESULT: Final = ("on.", "read.", "staticmethod", "classmethod", "property")
 """The decorators that do not change what a function returns."""
 
 

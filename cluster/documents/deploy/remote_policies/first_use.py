@@ -56,7 +56,7 @@ class _LinkCheck:
         }
         for test in _admitting_tests(function):
             match test:
-                case _ if false_if_empty(test) == f"{document}.{self._link}":
+                case _ if ast.unparse(false_if_empty(test)) == f"{document}.{self._link}":
                     harmless.update(walk(test))
                 case ast.Call(ast.Attribute(owner, name)) if self._is_safe_method(name):
                     harmless.add(owner)
