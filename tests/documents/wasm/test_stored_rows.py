@@ -8,6 +8,8 @@ import pytest
 
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
+from cluster.documents.deploy.narrowing.kinds import Change
+from cluster.documents.deploy.narrowing.places import narrowed_places
 from cluster.ids import Principal
 from tests.documents.wasm.auctions import ANN, ANSWER, MANIFEST, Auction
 
@@ -102,3 +104,10 @@ def test_an_ask_omits_private_fields_unless_it_discloses(reads):
     request = {"card": "not of a bid", "bids": [{"card": "4111", "bidder": "bob@acme"}]}
     assert asked_of_bob(auction, request) == request | {"bids": [{"bidder": "bob@acme"}]}
     assert asked_of_bob(auction, request, disclose=True) == request
+
+
+@pytest.mark.parametrize(("visible", "changes"), [("private", [Change.OPAQUE_ASK]), ("public", [])])
+def test_an_ask_is_narrower_than_in_release_0_8_if_a_stored_record_has_private_fields(visible, changes):
+    records = {"Bid": {"card": {"type": "str", "visible": visible}}}
+    auction = Auction(records=records, fields={"bids": {"type": "list[Bid]"}}, policies={}, messages={}, alarms={}, views={})
+    assert [place.change for place in narrowed_places(auction.program)] == changes

@@ -15,6 +15,7 @@ from cluster.documents.deploy.narrowing.kinds import Change, Place
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.refusals import constructor_of
 from cluster.documents.runtime import WEBHOOK_PATH
+from cluster.documents.state.record_redaction import redactor_of
 from cluster.documents.state.values.input_hooks import has_own_constructor
 from cluster.documents.state.values.record import RecordType, record_type_of
 
@@ -25,7 +26,12 @@ _REPEATABLE: Final = frozenset({"query", "form", "files"})
 def narrowed_places(program: DocumentProgram) -> list[Place]:
     """Return the places in the order of the source."""
     declaration = program.declaration
-    members = [*_guarded_results(declaration), *_other_documents(declaration), *_requests(declaration)]
+    members = [
+        *_guarded_results(declaration),
+        *_opaque_asks(declaration),
+        *_other_documents(declaration),
+        *_requests(declaration),
+    ]
     places = {Place(*program.place_of(name), name, change) for name, change in members}
     places |= {Place(*program.places(cls, ""), cls.__name__, change) for cls, change in _classes(program)}
     places.update(_feeds(program))
@@ -51,7 +57,12 @@ def _guarded_results(declaration: Declaration) -> Iterator[tuple[str, Change]]:
     for handler in _handlers(declaration):
         if handler.screen is not None:
             yield handler.function.__name__, Change.READ if handler in reads else Change.RESULT
-    if declaration.engine:
+
+
+def _opaque_asks(declaration: Declaration) -> Iterator[tuple[str, Change]]:
+    if not declaration.engine:
+        return
+    if declaration.guards is not None or any(redactor_of(spec.type) is not None for spec in declaration.fields.values()):
         yield from ((name, Change.OPAQUE_ASK) for name in declaration.answers.keys() - declaration.after_sends)
 
 
