@@ -281,6 +281,12 @@ def test_a_write_does_not_disclose_an_earlier_copy_of_a_row(copy):
     assert not outcome.emitted[0].audience.ask(EVE)[0]
 
 
+@pytest.mark.xfail(reason="see docs/internals/known-faults.md", raises=AssertionError)
+def test_a_write_does_not_disclose_an_earlier_part_of_a_row():
+    body = "line = self.lines[1]; tags = line.tags.copy(); line.tags.clear(); line.to = ctx.sender; return tags"
+    assert room(handler(body, "list[str]")).answer("go", sender="eve") == []
+
+
 def test_a_moved_value_has_the_policy_of_its_new_place():
     made = room(handler("self.pinned = self.lines.pop(1); return self.pinned", "Line"))
     assert made.answer("go", sender="eve")["text"] == "secret"

@@ -133,3 +133,19 @@ def test_a_defaultdict_cannot_cross_an_await_because_it_holds_a_function(stage: 
     """As a plain dictionary, it would fail at the first new key after the await."""
     document = stage(source("groups = defaultdict(list)", "groups['a'].append(1)"))
     assert "groups cannot be kept across an await: it is a defaultdict" in document.run("begin").error
+
+
+@pytest.mark.xfail(reason="see docs/internals/known-faults.md", raises=AssertionError)
+def test_a_branch_that_never_waits_returns_its_argument_itself(stage: Callable[..., Stage]) -> None:
+    flows = """\
+        seat = Seat("ann")
+        same, _ = await ctx.all(self.check(ctx, seat), ctx.sleep(timedelta(0)))
+        same.name = "bob"
+        self.said = seat.name
+
+    async def check(self, ctx: Command, seat: Seat) -> Seat:
+        return seat
+"""
+    document = stage(HEAD + flows)
+    document.answer("begin")
+    assert said(document) == "bob"
