@@ -30,7 +30,6 @@ LONGER = {
     "cli/space/restore.py:restore": 105,
     "cli/space/importing.py:import_": 113,
     "client/connection/driver.py:Connection.__init__": 79,
-    "documents/declaration/aggregates.py:read_aggregates": 78,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
     "documents/deploy/analysis.py:analyse": 96,
     "node/admin/spaces/documents.py:read_history": 75,

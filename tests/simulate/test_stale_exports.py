@@ -125,6 +125,7 @@ class Gifts(Aggregate, source=Gift.row):
 """
 TOP = GIFTS + '    best = measure.top(3, by="cents")\n'
 FOR_BOSS = "    @read.gate\n    def enter(self, who: Principal) -> bool:\n        return who == 'boss@acme'\n\n    total"
+WITH_BANS = TOP.replace("    gate = anyone\n    total", FOR_BOSS.replace("== 'boss@acme'", "not in BANNED"))
 WIDENED = {
     "top": (GIFTS, TOP),
     "group": (GIFTS, GIFTS + '    names = measure.group("name")\n'),
@@ -134,6 +135,7 @@ WIDENED = {
         GIFTS + '    all = measure.index(words="name")\n',
     ),
     "gate": (TOP.replace("    gate = anyone\n    total", FOR_BOSS), TOP),
+    "policy": (WITH_BANS + "BANNED = ['bob@acme']\n", WITH_BANS + "BANNED = []\n"),
     "feed": (GIFTS, GIFTS + "    feed = anyone\n"),
     "field": (TOP.replace("name: str\n    cents: int", 'name: str = field.private("")\n    cents: int = 0'), TOP),
     "aggregate": (TOP.replace("class Gifts", "class Audit"), TOP),

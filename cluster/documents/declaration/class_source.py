@@ -17,21 +17,23 @@ class ClassSource:
     decorators: the number of `on` and `read` decorators on each method, by name.
     allows: for each `name = call(..., allow=Class.policy)` or `name = read.policy_of(Class.policy, ...)`, the text
     `Class.policy` by name.
+    policies: for an aggregate, the fingerprints of its `gate` and `feed` policies.
     """
 
     written: frozenset[str] = frozenset()
     decorators: Mapping[str, int] = field(default_factory=dict)
     allows: Mapping[str, str] = field(default_factory=dict)
+    policies: Mapping[str, str] = field(default_factory=dict)
 
 
-def source_in(body: ast.ClassDef) -> ClassSource:
+def source_in(body: ast.ClassDef, policies: Mapping[str, str]) -> ClassSource:
     """Extract the facts from a class statement."""
     functions = {part.name: part for part in body.body if isinstance(part, ast.FunctionDef)}
     decorators = {
         name: sum(ast.unparse(one).startswith(("on.", "read.")) for one in function.decorator_list)
         for name, function in functions.items()
     }
-    return ClassSource(frozenset(set_on_self(body)), decorators, dict(_allows_in(body)))
+    return ClassSource(frozenset(set_on_self(body)), decorators, dict(_allows_in(body)), policies)
 
 
 def _allows_in(body: ast.ClassDef) -> Iterator[tuple[str, str]]:

@@ -117,6 +117,16 @@ def test_an_aggregate_grants_its_feed_by_a_condition(feed, followers):
     assert [who for who in ("ann", "bob") if sizes.grants_feed(Principal(who, "acme"))] == followers
 
 
+def test_a_changed_condition_excludes_what_older_code_exported():
+    def declare(gate, feed):
+        sizes = {"source": "row", "gate": f"who == '{gate}'", "feed": f"who == '{feed}'", "measures": {"n": {"kind": "count"}}}
+        return load(9, exports={"row": {"result": "Row"}}, aggregates={"Sizes": sizes}).aggregates["Sizes"]
+
+    old = declare(ANN, ANN).outline
+    changed = [declare("bob@acme", ANN), declare(ANN, "bob@acme")]
+    assert [(new.includes(old), new.includes(old, feed=True)) for new in changed] == [(False, False), (True, False)]
+
+
 def test_identify_receives_each_claim_and_may_read_any_role():
     program = load(program=PROGRAM, identify={}, **ROLES)
     assert program.remote_policy_uses.of_request(IDENTIFY_CHANNEL, b"{}")

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.documents.state.types import Use
 from cluster.documents.state.values.scalars import ScalarType
-from cluster.documents.views.contributions import encode_sortable
+from cluster.documents.views.contributions import decode_outline, encode_sortable
 from cluster.documents.views.indexes import LAST, comparable
 from cluster.ids import Principal
 from tests.documents.conftest import Stage
@@ -108,3 +108,44 @@ def test_a_wider_audience_excludes_old_documents():
     for ((old_gate, old_feed), old), ((gate, feed), new) in product(versions.items(), repeat=2):
         assert new.includes(old.outline) == new.includes(old.outline, "mine") == (gate <= old_gate)
         assert new.includes(old.outline, feed=True) == (gate <= old_gate and feed <= old_feed)
+
+
+POLICIES = """
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return is_staff(who)
+    @read.feed
+    def follow(self, who: Principal) -> bool:
+        return who.agent == "search"
+    {measures}
+STAFF = ["ann"]
+OTHERS = ["bob"]
+def is_staff(who: Principal) -> bool:
+    return who.agent in STAFF  # for now
+"""
+
+
+def declare_policies(old="", new=""):
+    source = SOURCE.replace("gate = anyone\n    {measures}", POLICIES.replace(old, new).lstrip())
+    return Stage(source.format(fields=FIELDS, measures=MEASURES, detail="size: int")).program.aggregates["Market"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "in_queries", "in_feeds"),
+    [
+        ("return is_staff(who)", "return True", False, False),
+        (" in STAFF", " not in STAFF", False, False),
+        ('"ann"', '"ann", "bob"', False, False),
+        ('"search"', '"mail"', True, False),
+        ('"bob"', '"cy"', True, True),
+        ("for now", "for good", True, True),
+    ],
+)
+def test_a_policy_excludes_old_documents_if_anything_that_it_names_has_changed(old, new, in_queries, in_feeds):
+    outline = declare_policies().outline
+    changed = declare_policies(old, new)
+    assert (changed.includes(outline), changed.includes(outline, feed=True)) == (in_queries, in_feeds)
+
+
+def test_the_stored_fingerprints_of_policies_are_the_same_on_every_python():
+    assert decode_outline(declare_policies().outline).policies == {"gate": "3dc605881bd549be", "feed": "744d39f6032f3280"}

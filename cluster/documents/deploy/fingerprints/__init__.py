@@ -2,5 +2,6 @@
 
 hashing.py   computes the fingerprints of a bundle
 pruning.py   removes the Python functions that no export can reach
+policies.py  computes the fingerprints of the policies of an aggregate
 examples.py  recognizes the examples of `moot up`
 """
