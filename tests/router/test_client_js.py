@@ -66,7 +66,6 @@ FAILURES = [
     Failure("OUTCOME_UNKNOWN", "", False, "unknown"),
     Failure("PERMISSION_DENIED", "", False, "no", 0, {"consumed": "yes"}),
     Failure("INVALID_ARGUMENTS", "", False, "no"),
-    Failure("OVERLOADED", "", True, "no", 50, {"limit": "open_operations_max"}),
 ]
 ENDINGS = [
     *FAILURES[2:5],
@@ -216,7 +215,7 @@ class Trace:
                     {"type": "wanted", "watch": watch, "arguments": {"v": self.versions}, "version": self.versions},
                 )
             elif choice == 2 and watch not in self.queries:  # nobody sees who watches a query
-                self.step(PresenceChanged(watch, b'{"at":1}'), {"type": "wanted", "watch": watch, "value": {"at": 1}})
+                self.present(watch)
             else:
                 size = self.random.randint(1, 200)
                 self.step(Consumed(watch, size), {"type": "consumed", "watch": watch, "size": size})
@@ -227,6 +226,15 @@ class Trace:
         told = {"type": "watched", "watch": self.tickets, "space": "text", "key": key} | ({"query": query} if query else {})
         self.queries |= {self.tickets} if query else set()
         self.step(WatchOpened(self.tickets, "text", key, query=query), told)
+
+    def present(self, watch: int) -> None:
+        """A presence value, for which the gateway often has no room."""
+        before = set(self.open)
+        self.step(PresenceChanged(watch, b'{"at":1}'), {"type": "wanted", "watch": watch, "value": {"at": 1}})
+        for id in sorted(self.open.keys() - before):
+            if self.open[id].HasField("present") and self.random.random() < 0.5:
+                del self.open[id]
+                self.receive(Reply(id, failure=Failure("OVERLOADED", "", True, "no", 50, {"limit": "open_operations_max"})))
 
     def delta(self) -> None:
         """A patch that fits, or comes twice, or has a gap before it; a whole view; or the end of the watch."""
