@@ -133,10 +133,17 @@ async def give_up(job: Job, reason: str, *, undoes: bool) -> None:
     undoes: whether to call `undo` with None, because failed attempts may have had effects.
     """
 
-    async def send() -> str:
-        return reason if await _refuse(job, reason) else ""  # otherwise another attempt may have answered
+    undoes = undoes and job.function.undoes is not None
 
-    await _settle(job, None, send, undoes=undoes and job.function.undoes is not None)
+    async def send() -> str:
+        if await _refuse(job, reason):
+            return reason
+        if undoes:
+            closed = f"ask {job.ask.id} of {job.ask.document} was already closed, perhaps by another attempt's answer"
+            job.backend.report(f"{job.function.name} does not undo its failed attempts: {closed}")
+        return ""
+
+    await _settle(job, None, send, undoes=undoes)
 
 
 async def _settle(job: Job, value: Any, send: Callable[[], Awaitable[str]], *, undoes: bool = True) -> None:

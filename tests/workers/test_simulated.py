@@ -107,6 +107,36 @@ def test_final_ends_an_ask_and_so_does_the_overall_timeout() -> None:
     assert undone == ["unknown"], "a request that failed may have been carried out"
 
 
+def withdrawn_after_a_failure(*, is_last_attempt: bool) -> list[object]:
+    """Cancel an ask during its last attempt or after its first, both of which fail. Returns what was undone."""
+    undone: list[object] = []
+
+    @worker("bob@acme", within=timedelta(milliseconds=1) if is_last_attempt else None)
+    async def decide(request: Any) -> bool:
+        if is_last_attempt:
+            ann.withdraw()
+        raise ConnectionError
+
+    decide.undo(lambda answer, request, ask: undone.append(answer))
+    errands = Errands.simulate(by="ann@acme")
+    errands.workers(decide)
+    ann = errands.visitor("ann@acme")
+    ann.begin(what="shown")
+    ann.withdraw()
+    errands.advance(timedelta(hours=2))
+    return undone
+
+
+def test_a_worker_reports_the_failed_attempts_that_it_cannot_undo(capsys: pytest.CaptureFixture[str]) -> None:
+    assert withdrawn_after_a_failure(is_last_attempt=True) == []
+    assert "does not undo its failed attempts: ask " in capsys.readouterr().out
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="see docs/internals/known-faults.md")
+def test_an_ask_that_is_cancelled_between_attempts_is_undone() -> None:
+    assert withdrawn_after_a_failure(is_last_attempt=False) == [None]
+
+
 @pytest.mark.slow
 def test_an_answer_that_a_flow_keeps_after_a_bug_counts_and_is_not_undone() -> None:
     @worker("bob@acme")

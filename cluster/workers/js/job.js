@@ -127,7 +127,11 @@ export class Job {
 
   /** undoes: whether to call `undo` without an answer, because failed attempts may have had effects. */
   giveUp(reason, undoes) {
-    return this.settle(undefined, async () => (await this.refuse(reason)) && undoes && reason);
+    return this.settle(undefined, async () => {
+      if (await this.refuse(reason)) return undoes && reason;
+      const closed = `ask ${this.ask.id} of ${this.address} was already closed`;
+      if (undoes) this.log(`does not undo its failed attempts: ${closed}, perhaps by another attempt's answer`);
+    });
   }
 
   /** Retries `send` until it succeeds or the deadline passes. `send` resolves to the reason to undo the value, if there is one. */
