@@ -151,6 +151,24 @@ def test_a_rollback_names_the_pending_work_that_holds_an_added_member(define: De
     assert any(name in each for each in (*effects.work_cancelled, *effects.warnings))
 
 
+@pytest.mark.parametrize("is_read", [True, False])
+def test_a_rollback_names_the_flows_that_hold_an_argument_of_another_type(define: Define, is_read):
+    flow = """        ctx.start(self.wait, None)
+
+    async def wait(self, ctx: Command, fee: {}) -> None:
+        await ctx.sleep(timedelta(hours=1), step="sleep")
+        self.balance -= {}
+"""
+    fee = "fee or 1" if is_read else "1"
+    account = define(GOOD + flow.format("int", fee)).Account.simulate()
+    account.deploy(define(NEXT + flow.format("int | None", fee)).Account)
+    account.visitor("ann@acme").open()
+    effects = account.rollback()
+    assert [each.startswith("flows suspended at wait.sleep") for each in effects.warnings] == [True] * is_read
+    account.advance(timedelta(hours=2))
+    assert account.state["balance"] == 999
+
+
 PLAIN = GOOD.partition("    @on.alarm")[0]
 BOOKS = """    @on.message
     def open(self, ctx: Command) -> None:

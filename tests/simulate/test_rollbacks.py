@@ -75,7 +75,8 @@ def test_a_rollback_that_needs_no_renames_logs_the_command_of_earlier_releases(d
     assert [list(json.loads(row["payload"])) for row in upgrades] == [["before", "deployment"]] * 2
 
 
-def test_a_renamed_field_whose_type_cannot_go_back_is_reset_and_can_be_recovered(define: Define) -> None:
+def test_before_log_version_9_a_renamed_and_widened_field_is_reset_and_can_be_recovered(define: Define, monkeypatch) -> None:
+    monkeypatch.setattr(ClusterMetadata, "log_version", 8)
     board = define(flat(1, "a", "c")).Board.simulate()
     wider = define(flat(2, "b<a", "d<c").replace("b: str", "b: str | None")).Board
     board.deploy(wider)
@@ -92,7 +93,7 @@ def test_a_renamed_field_whose_type_cannot_go_back_is_reset_and_can_be_recovered
     assert board.replay().equal
 
 
-def test_a_renamed_table_keeps_its_rows_if_one_of_their_fields_cannot_go_back(define: Define) -> None:
+def test_a_renamed_and_widened_field_keeps_a_value_that_fits(define: Define) -> None:
     source = f"""{HEAD}
 class Row(Record):
     key: str = field.public("")
@@ -113,8 +114,25 @@ class Board(Document, version=1):
     board.deploy(define(renamed).Board)
     ann = board.visitor("ann@acme")
     ann.fill()
-    assert board.rollback() == RollbackEffects(True, ("Row.b",), ("Row.a",))
-    assert ann.view() == {"rows": {"k": {"key": "k", "a": ""}}}
+    effects = board.rollback()
+    assert (effects.returns, effects.fields_dropped, effects.fields_reset) == (True, (), ())
+    assert "hold None in place of str cannot revert" in effects.warnings[0]
+    assert ann.view() == {"rows": {"k": {"key": "k", "a": "x"}}}
+    assert board.replay().equal
+
+
+def test_a_renamed_and_widened_field_keeps_a_value_that_does_not_fit(define: Define) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    wider = flat(2, "b<a", kind="str | None").replace("= 'b'", "= None")
+    board.deploy(define(wider).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    board.rollback()
+    assert ann.view() == {"b": None}
+    with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
+        board.deploy(define(flat(3, "a")).Board)
+    board.deploy(define(wider.replace("version=2", "version=3")).Board)
+    assert ann.view() == {"b": None}
 
 
 def test_documents_keep_a_field_whose_type_cannot_go_back(define: Define) -> None:
@@ -153,6 +171,28 @@ def test_code_after_a_partial_revert_must_take_over_the_values_that_did_not_fit(
         with pytest.raises(InvalidBundle, match=r"on.upgrade\(since=2\)"):
             board.deploy(define(flat(3, narrow)).Board)
     board.deploy(define(later).Board)
+    assert ann.view() == view
+
+
+@pytest.mark.parametrize(
+    ("last", "view"),
+    [
+        (flat(4, "a") + FILL_IN.replace("since=2", "since=3"), {"a": "none"}),
+        (flat(4, "a", "x", kind="str | None"), {"a": None, "x": ""}),
+    ],
+    ids=["narrower", "wider audience"],
+)
+def test_a_document_that_did_not_revert_skips_to_no_code_that_cannot_take_it_over(define: Define, last, view) -> None:
+    board = define(flat(1, "a")).Board.simulate()
+    wider = flat(2, "a", "x", kind="str | None").replace("= 'a'", "= None")
+    board.deploy(define(wider.replace("x: str | None = field.public", "x: str | None = field.private")).Board)
+    ann = board.visitor("ann@acme")
+    ann.fill()
+    board.rollback()
+    assert ann.view() == {"a": None}
+
+    for source in (flat(3, "a", kind="str | None"), last):
+        board.deploy(define(source).Board)
     assert ann.view() == view
 
 

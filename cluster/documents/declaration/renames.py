@@ -90,20 +90,22 @@ def _along(back: Sequence[Declaration], forward: Sequence[Declaration], undone: 
     return reduce(_join, steps)
 
 
-def feasible_renames(old: Declaration, new: Declaration, renames: Renames) -> Renames:
+def feasible_renames(old: Declaration, new: Declaration, renames: Renames, *, narrows: bool) -> Renames:
     """Return `renames` without those that keep a state from going back to `new`, which has no hook for it.
 
     If the state can go back without any renames, it can go back with the result. If nothing helps, the result is `renames`.
+
+    narrows: see `Conversions`.
     """
-    if not renames or not plan_migration(old, new, renames=renames).changes:
+    if not renames or not plan_migration(old, new, renames=renames, narrows=narrows).changes:
         return renames
-    for candidate in (_convertible(old, new, renames), {}):
-        if not plan_migration(old, new, renames=candidate).changes:
+    for candidate in (_convertible(old, new, renames, narrows=narrows), {}):
+        if not plan_migration(old, new, renames=candidate, narrows=narrows).changes:
             return candidate
     return renames
 
 
-def _convertible(old: Declaration, new: Declaration, renames: Renames) -> Renames:
+def _convertible(old: Declaration, new: Declaration, renames: Renames, *, narrows: bool) -> Renames:
     """Return the renames of the fields whose values fit their new types."""
     classes = {owner_of(*each.owner): each for each in _classes(old, new, _as_step(renames))}
     lost = {(key, name) for key in renames.keys() & classes.keys() for name, source in renames[key].items() if source}
@@ -111,7 +113,7 @@ def _convertible(old: Declaration, new: Declaration, renames: Renames) -> Rename
     # A container may fit only once the renames of its records are settled, so each round can admit more.
     while True:
         kept = {key: _without(classes[key], names, lost) for key, names in renames.items() if key in classes}
-        fitting = {(key, name) for key, name in lost if _fits(classes[key], name, renames[key][name], kept)}
+        fitting = {(key, name) for key, name in lost if _fits(classes[key], name, renames[key][name], kept, narrows=narrows)}
         if not fitting:
             return {key: names for key, names in kept.items() if names}
         lost -= fitting
@@ -127,10 +129,10 @@ def _owner(key: str) -> _Owner:
     return old, new
 
 
-def _fits(each: _Class, name: str, source: str, renames: Renames) -> bool:
+def _fits(each: _Class, name: str, source: str, renames: Renames, *, narrows: bool) -> bool:
     """Whether the values of the old field `source` convert to the type of the new field `name`."""
     try:
-        Conversions({}, renames).find(each.old[source], each.new[name])
+        Conversions({}, renames, narrows=narrows).find(each.old[source], each.new[name])
     except Unconvertible:
         return False
     return True

@@ -61,5 +61,5 @@ class Versions:
     def renames(self, before: bytes, after: bytes) -> Renames:
         """Return the renames from one fetched code to another. There are none if the space does not list both."""
         if (before, after) not in self._renames:
-            self._renames[before, after] = self.route(before, after).renames(self.program)
+            self._renames[before, after] = self.route(before, after).renames(self.program, narrows=False)
         return self._renames[before, after]

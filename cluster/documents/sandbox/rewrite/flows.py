@@ -181,11 +181,13 @@ class _Flow:
         syntax.rewrite(function.body[documented:])
         find_kept(syntax.body, given, self._lists, self._refuse)
 
-        steps: Any = tuple([(each.number, each.name, each.lineno, each.text, each.named, each.kept) for each in syntax.steps])
+        steps = tuple([(each.number, each.name, each.lineno, each.text, each.named, each.kept) for each in syntax.steps])
+        types = tuple([(each.arg, ast.unparse(each.annotation)) for each in parameters_of(function)[2:] if each.annotation])
+        table: Any = (steps, types)
         taken = arguments(owner, ctx, "@at", "@flow", *given)
         taken.defaults = [ast.Constant(None) for _ in given]
         body = _ResumeRewriter(syntax.body).block(syntax.body) or [ast.Pass()]
-        machine = ast.FunctionDef(f"{name}{MACHINE}", taken, body, [call("steps", ast.Constant(steps))], None)
+        machine = ast.FunctionDef(f"{name}{MACHINE}", taken, body, [call("steps", ast.Constant(table))], None)
 
         by_name = ast.Dict([ast.Constant(each) for each in given], [load(each) for each in given])
         start = ast.Return(call("call", load(ctx), ast.Constant(name), by_name))

@@ -99,11 +99,15 @@ def may_be_stuck(space: Space, program: ProgramOf) -> Iterator[bytes]:
     deployments = space.all_deployments
     later = [each.code_hash for each in deployments if each.withdrawn and each.version > deployments[-1].version]
     for code in dict.fromkeys(later):
-        withdrawn = program(code)
-        deployed = program(space.code_hash)
         blocking = undo_lost if space.cancels_work(code) else handlers_lost
-        if misfit_values(withdrawn, deployed) or blocking(withdrawn, deployed):
+        if _has_misfits(space, code, program) or blocking(program(code), program(space.code_hash)):
             yield code
+
+
+def _has_misfits(space: Space, code: bytes, program: ProgramOf) -> bool:
+    """Whether documents with withdrawn code may hold values that the deployed code cannot store."""
+    route = route_between(codes_of(space.all_deployments), code, space.code_hash)
+    return bool(misfit_values(program(code), program(space.code_hash), route.renames(program)))
 
 
 def _still_stuck(space: Space, code: bytes, after: DocumentProgram, program: ProgramOf) -> Iterator[Change]:
@@ -114,12 +118,11 @@ def _still_stuck(space: Space, code: bytes, after: DocumentProgram, program: Pro
     if _version(after) < own:
         return  # a node accepts a lower version only for the deployed code in a newer format
 
-    codes = [*codes_of(space.all_deployments), after.code_hash]
-    if not misfit_values(withdrawn, program(space.code_hash), route_between(codes, code, space.code_hash).renames(program)):
+    if not _has_misfits(space, code, program):
         return
 
     # The upgrade would drop a renamed field whose type does not fit, so those renames count too.
-    route = route_between(codes, code, after.code_hash)
+    route = route_between([*codes_of(space.all_deployments), after.code_hash], code, after.code_hash)
     renames = route.all_renames(lambda each: after if each == after.code_hash else program(each))
     raise_version = f"write version={own + 1}, and " if _version(after) == own else ""
     for change in hooks_needed(withdrawn.declaration, after.declaration, renames):

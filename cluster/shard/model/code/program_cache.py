@@ -10,7 +10,7 @@ from cluster.documents.deploy.bundle import decode
 from cluster.documents.deploy.wasm_loading import read_schema
 from cluster.documents.http.static_files import is_static
 from cluster.documents.runaways import unguarded
-from cluster.documents.runtime import EVERYTHING, Fingerprints, LinkFilter, Loader, Program, Renames
+from cluster.documents.runtime import EVERYTHING, NO_RENAMES, Fingerprints, LinkFilter, Loader, Program, Renames
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
 from cluster.foundation.sized_cache import SizedCache
 from cluster.shard.model.code.compilations import Compilations
@@ -55,7 +55,7 @@ class ProgramCache:
         self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
         self._listings: SizedCache[bytes, frozenset[str]] = SizedCache(LISTINGS_BYTES_MAX, LISTINGS_MAX)
         self._fingerprints: SizedCache[bytes, Fingerprints] = SizedCache(FINGERPRINTS_MAX, FINGERPRINTS_MAX)
-        self._renames: SizedCache[Route, Renames] = SizedCache(ROUTES_MAX, ROUTES_MAX)
+        self._renames: SizedCache[tuple[Route, bool], Renames] = SizedCache(ROUTES_MAX, ROUTES_MAX)
         self._shortcuts: SizedCache[Route, bool] = SizedCache(ROUTES_MAX, ROUTES_MAX)
         self._changed: SizedCache[tuple[bytes, bytes], frozenset[str]] = SizedCache(COMPARISONS_MAX, COMPARISONS_MAX)
         self.link_filters: SizedCache[tuple[str, bytes], tuple[object, LinkFilter | None]] = SizedCache(
@@ -140,12 +140,12 @@ class ProgramCache:
             self._changed.put((code_hash, deployed), changed, 1)
         return changed
 
-    def renames(self, route: Route) -> Renames:
-        """Return the renames on a route. Raises the errors of `get`."""
-        renames = self._renames.get(route)
+    def renames(self, route: Route, *, narrows: bool = True) -> Renames:
+        """Return `Route.renames`. Raises the errors of `get`."""
+        renames = self._renames.get((route, narrows))
         if renames is None:
-            renames = route.renames(self.get)
-            self._renames.put(route, renames, 1)
+            renames = route.renames(self.get, narrows=narrows)
+            self._renames.put((route, narrows), renames, 1)
         return renames
 
     def can_skip(self, route: Route) -> bool:
@@ -154,7 +154,8 @@ class ProgramCache:
             return True  # its deployment or rollback has checked this step
         allowed = self._shortcuts.get(route)
         if allowed is None:
-            allowed = can_skip(self.get(route.back[0]), [self.get(code) for code in route.forward])
+            renames = self.renames(route) if len(route.back) > 1 else NO_RENAMES
+            allowed = can_skip(self.get(route.back[0]), [self.get(code) for code in route.forward], renames)
             self._shortcuts.put(route, allowed, 1)
         return allowed
 

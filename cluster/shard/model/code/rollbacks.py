@@ -41,6 +41,7 @@ _CONVERTED = (
 _STUCK = "documents that {} cannot revert, and are suspended until you deploy a version that has it"
 _TOO_WIDE = "documents that hold {} cannot revert, and may be suspended until you deploy a version that allows it"
 _MISFITS = "pending calls of {} fail if the earlier code rejects their arguments"
+_RETYPED = "flows suspended at {} keep their arguments, whose types are different in the earlier code"
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +143,9 @@ class Rollback:
         holding = {name for code in self._reverting for name in undo_lost(program(code), target) if name in cancelled}
         if holding:
             broken.append(_STUCK.format(f"hold an answer to undo at {' or '.join(sorted(holding))}"))
-        broken += [_MISFITS.format(name) for name in sorted(self._changed & pending)]
+        broken += [
+            (_RETYPED if "." in name else _MISFITS).format(name) for name in sorted((self._changed - self._lost) & pending)
+        ]
         return RollbackEffects(self._returns, *map(_distinct, (dropped, reset, widened, broken, cancelled)))
 
     def _obstacles(self) -> Iterator[str]:
@@ -160,7 +163,7 @@ class Rollback:
         return goes_back(self._program(code), self._program(self._target), self._renames_back(code), narrows=self._is_eased)
 
     def _renames(self, before: bytes, after: bytes) -> Renames:
-        return route_between(self._codes, before, after).renames(self._program)
+        return route_between(self._codes, before, after).renames(self._program, narrows=self._is_eased)
 
     def _renames_back(self, code: bytes) -> Renames:
         return self._renames(code, self._target)

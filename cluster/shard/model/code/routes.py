@@ -33,10 +33,12 @@ class Route(NamedTuple):
     back: tuple[bytes, ...]
     forward: tuple[bytes, ...]
 
-    def renames(self, program: Callable[[bytes], Program]) -> Renames:
+    def renames(self, program: Callable[[bytes], Program], *, narrows: bool = True) -> Renames:
         """Return the renames for a state that takes this route. `program` looks up code by hash.
 
-        A rename never keeps a state from going back: if it cannot be undone, its field is lost.
+        A rename that no value of its field could follow is omitted, so that the state can go back without that field.
+
+        narrows: see `Concessions`.
         """
         renames = self.all_renames(program)
         if not renames or len(self.back) == 1:
@@ -45,7 +47,7 @@ class Route(NamedTuple):
         after = program(self.forward[-1])
         assert isinstance(before, DocumentProgram), "only user documents have renames"
         assert isinstance(after, DocumentProgram), "only user documents have renames"
-        return feasible_renames(before.declaration, after.declaration, renames)
+        return feasible_renames(before.declaration, after.declaration, renames, narrows=narrows)
 
     def all_renames(self, program: Callable[[bytes], Program]) -> Renames:
         """Like `renames`, but including those that cannot be undone."""

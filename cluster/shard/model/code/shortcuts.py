@@ -1,6 +1,7 @@
 """Decides whether a document may skip deployments, which it must if the upgrade to one of them has failed.
 
 Invariant: the code that a document skips to has a hook in place of each skipped hook that matters, and follows each rename.
+It can store all the document's values, and shows none that the skipped deployments would have dropped.
 """
 
 from __future__ import annotations
@@ -8,17 +9,19 @@ from __future__ import annotations
 import itertools
 from collections.abc import Sequence
 
+from cluster.documents.declaration.audience import find_wider_audiences
 from cluster.documents.declaration.renames import continued_fields
 from cluster.documents.deploy.checks.conversions import Write, find_writes
-from cluster.documents.deploy.version_check import fields_dropped
+from cluster.documents.deploy.version_check import fields_dropped, goes_back
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.runtime import Program
+from cluster.documents.runtime import Program, Renames
 
 
-def can_skip(own: Program, line: Sequence[Program]) -> bool:
+def can_skip(own: Program, line: Sequence[Program], renames: Renames) -> bool:
     """Whether a document with the code `own` may go directly to the last code of a line.
 
     line: the codes that other documents have passed, beginning with `own` or with the code that a rollback of it restored.
+    renames: those of the direct upgrade.
     """
     programs = [each for each in line if isinstance(each, DocumentProgram)]
     if not isinstance(own, DocumentProgram) or len(programs) < len(line):
@@ -26,12 +29,20 @@ def can_skip(own: Program, line: Sequence[Program]) -> bool:
 
     target = programs[-1]
     version = own.declaration.version
+    if version not in target.declaration.upgrades and not goes_back(own, target, renames):
+        return False
+
     names = {name: name for name in continued_fields(target.declaration, target.declaration)}
     for before, after in reversed(list(itertools.pairwise(programs))):
         if any(_is_skipped(write, version, target) for write in find_writes(before, after, set(names))):
             return False
         old_names = continued_fields(before.declaration, after.declaration)
         names = {old_names[name]: last for name, last in names.items() if name in old_names}
+
+    # An operator has accepted a wider audience only for the fields that exist on the whole line, and for the document.
+    accepted = {"", *names.values()}
+    if any(each.where not in accepted for each in find_wider_audiences(own.declaration, target.declaration, renames)):
+        return False
     return programs[0].code_hash != own.code_hash or _follows_renames(own, target, names)
 
 

@@ -37,13 +37,13 @@ def program(code):
     return AnyLoader().load(from_source("\n    ".join([*head, *FIELDS[code.decode()]])).encode())
 
 
-def predict(steps):
+def predict(steps, *, is_eased=True):
     """Predict a rollback after deployments of `FIELDS`, and rollbacks (<)."""
     first, *later = steps.encode().split()
     space = space_of("s", Deployment(first, 0, "", 0))
     for step in later:
         space = space.rolled_back("", 0, returns=True) if step == b"<" else space.with_deployment(Deployment(step, 0, "", 0))
-    return Rollback(space, program).effects()
+    return Rollback(space, program, is_eased=is_eased).effects()
 
 
 @pytest.mark.parametrize(("steps", "dropped"), [("x plain y", "y"), ("plain x < y", "y"), ("plain x y <", "xy")])
@@ -56,13 +56,17 @@ def test_a_rollback_drops_the_fields_of_just_the_codes_that_it_redirects(steps, 
     [
         ("plain swapped", RollbackEffects(True)),
         ("x exchanged", RollbackEffects(True)),
-        ("plain moved", RollbackEffects(True, ("c",), ("a",))),
         ("required reused", RollbackEffects(True, ("b",), ("a", "b"))),
         ("plain retyped", RollbackEffects(False)),
     ],
 )
 def test_a_rollback_loses_only_the_renamed_fields_that_cannot_go_back(steps, effects):
     assert predict(steps) == effects
+
+
+def test_a_renamed_and_widened_field_is_lost_only_before_log_version_9():
+    assert predict("plain moved").fields_dropped == ()
+    assert predict("plain moved", is_eased=False) == RollbackEffects(True, ("c",), ("a",))
 
 
 def test_an_ordinary_upgrade_needs_neither_logged_renames_nor_any_code():
