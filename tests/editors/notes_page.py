@@ -52,6 +52,8 @@ async def ask(tab: Tab, question: str) -> None:
 
 
 async def search(tab: Tab, text: str, *, finds: bool) -> None:
+    """Search in a window that is wide enough to show the list beside the note."""
+    await tab.call("Emulation.setDeviceMetricsOverride", width=1280, height=800, deviceScaleFactor=1, mobile=False)
     await tab.run("box = document.querySelector('[type=search]'); box.focus(); box.select()")
     await tab.call("Input.insertText", text=text)
     await tab.until("document.querySelector('nav > a') !== null" if finds else FINDS_NOTHING)
