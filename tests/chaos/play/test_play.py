@@ -42,6 +42,7 @@ from tests.tools.devserver.gestures import (
     offline,
     point_at,
     query,
+    reload,
     resize,
     shows,
     tap,
@@ -109,7 +110,6 @@ async def test_the_page_tells_the_truth_and_keeps_input(url: str, process: subpr
         await check_that_a_suspended_command_has_no_healthy_nodes(ann, process)
         await check_that_refused_input_is_kept(ann)
         assert ann.complaints + ben.complaints == []
-        await ann.run(NEXT_GAME)  # other tests start from an empty table
 
 
 async def check_that_each_click_does_one_thing(ann: Tab, ben: Tab) -> None:
@@ -120,7 +120,7 @@ async def check_that_each_click_does_one_thing(ann: Tab, ben: Tab) -> None:
     await ben.until(f"{query('#players')}.textContent.includes('Ann')")
     await mouse(ben, held, "mouseReleased")
     await ben.until(button("Deal"))
-    await ann.run("location.reload()")
+    await reload(ann)
     await ann.until(f"{query('#players')}.textContent.includes('{WIDE}') && {button('Deal')}")
 
 
@@ -168,6 +168,7 @@ async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path
         tabs = ann, await ann.another(url)
         for tab, name in zip(tabs, NAMES, strict=True):
             await enter(tab, name)
+        await ann.run(NEXT_GAME)  # another test may have used the table
         await use(tabs, "before")
         for tab in tabs:
             await tap(tab, button("Join the game"))

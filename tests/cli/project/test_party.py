@@ -22,6 +22,7 @@ from tests.tools.devserver.gestures import (
     is_on_screen,
     offline,
     query,
+    reload,
     resize,
     scrolls_sideways,
     shows,
@@ -124,7 +125,7 @@ async def check_that_a_double_click_does_one_thing(ann: Tab, ben: Tab) -> None:
     await tap(ben, BEST, count=2)
     await tap(ann, BEST)
     await ann.until(shows("(you) ✓"))
-    await ben.run("location.reload()")
+    await reload(ben)
     await ben.until(f"{shows(f'{WIDE} ✓')} && {shows('Ben (you)')} && {TIMER}")
 
 

@@ -57,6 +57,13 @@ async def enter_text(tab: Tab, selector: str, text: str) -> None:
     await tab.call("Input.dispatchKeyEvent", type="keyDown", key="Enter", windowsVirtualKeyCode=13, text="\r")
 
 
+async def reload(tab: Tab) -> None:
+    """Reload the page, and wait until the old one is gone."""
+    await tab.run("window.isOld = true")
+    await tab.call("Page.reload")
+    await tab.until("!window.isOld && document.readyState === 'complete'")
+
+
 async def is_on_screen(tab: Tab, element: str) -> bool:
     """Whether all of an element is inside the window."""
     inside = "({ top, left, bottom, right }) => top >= 0 && left >= 0 && bottom <= innerHeight && right <= innerWidth"
