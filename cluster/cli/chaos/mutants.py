@@ -55,7 +55,7 @@ def mutants(
     unknown = [name for name in names if name not in MUTANTS]
     if unknown:
         raise WrongUsage(
-            f"there is no mutant {unknown[0]!r}; most mutants of 0.5.0 and earlier have been removed",
+            f"there is no mutant {unknown[0]!r}",
             next_step=f"choose another, such as {', '.join(get_close_matches(unknown[0], MUTANTS, cutoff=0))}, or omit --only",
         )
     check_writable(output, force=force or resume is not None)

@@ -272,7 +272,7 @@ class RecoveryPlan:
     recorded the recovery.
     unreported: the shards that have no quorum and are not in the shard map yet.
     next_shard, version: the lower bounds for new shard IDs and metadata versions. Smaller values are skipped, because the lost
-    nodes may have used them. Both are 0 in the plan of a CLI before release 0.4.
+    nodes may have used them.
     lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
     keeps fewer log entries or less command history, or deletes a copy that the earlier plan did not warn about.
     superseded: each node that an earlier plan did not survey, with a shard that may have been recovered from an older copy than
