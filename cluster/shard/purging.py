@@ -120,7 +120,7 @@ class Proposer:
         while self._leads and (names := index(cache.generation, after, before_ms, AT_ONCE)):
             in_flight = self._in_flight()
             retiring = self._replica.services.metadata.retiring
-            doomed = {}
+            doomed: dict[DocumentId, DocumentCheckpoint] = {}
             size = 0
             for name in names:
                 after = name

@@ -12,7 +12,6 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from cluster.foundation.session.operations import Kind
 from cluster.ids import DocumentId
 from cluster.node.admin.spaces.documents import DISKS_CLEAR_DAYS
 from cluster.node.core.files import reconciler
@@ -112,11 +111,9 @@ def check_search_of_the_rest(world, kept):
     check_present(world.archive_folder, f"{FILES}**/*", words_of(kept, "file"))
 
 
-def pass_days(world, kept, days):
+def pass_days(world, days):
     for _ in range(days):
         world.skip(DAY_MS)
-        # Nothing expires from the archive of a cluster without writes.
-        world.client().result(Kind.SEND, kept.key, "note", {"name": "visited", "text": "today"}, space=kept.space)
         world.trim_archive()
 
 
@@ -124,7 +121,7 @@ def check_printed_dates(world, kept, subjects):
     """Whatever is deleted TTL_DAYS before the date for disks is rewritten by that date."""
     erased = erased_words(subjects)
     disk_days = PURGE_DAYS + DISKS_CLEAR_DAYS - TTL_DAYS
-    pass_days(world, kept, disk_days - 1)
+    pass_days(world, disk_days - 1)
     world.skip(DAY_MS * 2 / 3)
     for node in world.running:
         node.engine.expire_tables()
@@ -132,7 +129,7 @@ def check_printed_dates(world, kept, subjects):
     check_absent(world.folder, erased)
 
     world.trim_archive()
-    pass_days(world, kept, PURGE_DAYS + ARCHIVE_DAYS + CLEAR_AFTER_DAYS - disk_days)
+    pass_days(world, PURGE_DAYS + ARCHIVE_DAYS + CLEAR_AFTER_DAYS - disk_days)
     check_absent(world.archive_folder, erased)
     check_search_of_the_rest(world, kept)
 
