@@ -54,26 +54,27 @@ WIDE = "W" * 20
 AREA = "document.querySelector('#write textarea')"
 LINES = "document.querySelector('#messages').textContent"
 NEXT_GAME = """import("/guest.js").then(async ({ ask }) => ask("/api/game", { over: (await ask("/api/play")).game }))"""
-WIN = """(async () => {
+PLAY_ON_THE_SIDE = """async (number) => {
   const { connect } = await import("/-/moot.js");
   const seats = [sessionStorage, { secret: "0123456789abcdef", name: "Idle" }].map(({ secret, name }) =>
     connect({ token: () => `${location.hash.slice(1)}.${secret}.${name}` }));
-  for (let number = 0; ; number++) {
-    const [mine, other] = seats.map((client) => client.document(`cards/side-${number}`));
-    await mine.create();
-    await other.send("sit");
-    await mine.send("deal");
-    for (let turn = 0; turn < 60; turn++) {
-      const { hands, top, suit } = await mine.read();
-      const cards = Object.values(hands).map(({ card }) => card);
-      const card = cards.find((card) => card.rank === "8" || card.rank === top.rank || card.suit === suit);
-      await (card ? mine.send("play", card) : mine.send("draw"));
-      if (card && cards.length === 1) return seats.forEach((client) => client.close());
-      await other.send("draw");
-    }
+  const [mine, other] = seats.map((client) => client.document(`cards/side-${number}`));
+  await mine.create();
+  await other.send("sit");
+  await mine.send("deal");
+  let hasWon = false;
+  for (let turn = 0; turn < 60 && !hasWon; turn++) {
+    if (turn) await other.send("draw");
+    const { hands, top, suit } = await mine.read();
+    const cards = Object.values(hands).map(({ card }) => card);
+    const card = cards.find((card) => card.rank === "8" || card.rank === top.rank || card.suit === suit);
+    await (card ? mine.send("play", card) : mine.send("draw"));
+    hasWon = Boolean(card) && cards.length === 1;
   }
-})()"""
-"""Ann plays on the side with somebody who never lays a card, until she has won."""
+  seats.forEach((client) => client.close());
+  return hasWon;
+}"""
+"""Ann plays a game with somebody who never lays a card. The result is whether she has won."""
 
 
 @pytest.fixture(scope="module", name="process")
@@ -191,7 +192,9 @@ async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path
         await ann.run("document.querySelector('#stock').click()")
         await tabs[1].until(turn)
         await ann.until("!document.querySelector('#kill').disabled")  # the node is back
-        await ann.run(WIN)
+        for game in range(200):  # the cards are random, and each game has its own timeout
+            if await ann.run(f"({PLAY_ON_THE_SIDE})({game})"):
+                break
         for tab, name in zip(tabs, ("You", "Ann"), strict=True):
             await tab.until(f"document.querySelector('#players').textContent.includes('{name} ★1')")
         assert [tab.complaints for tab in tabs] == [[], []]
