@@ -6,17 +6,19 @@ the target and replays from there. This costs a bounded number of commands, howe
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import Any, Final
 
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Program
+from cluster.replay.file import entry_end
 from cluster.replay.verify import Difference, Replay, instance_in, reading
 from cluster.shard.model.document import LiveDocument
 
 __all__ = ["Cursor"]
 
 RECORD_EVERY: Final = 250
-"""The number of commands between two checkpoints."""
+"""The number of commands between two checkpoints. A checkpoint waits for the end of its log entry."""
 
 
 class Cursor:
@@ -30,8 +32,8 @@ class Cursor:
     def __init__(self, exported: dict[str, Any]) -> None:
         self._commands: list[dict[str, Any]] = exported["commands"]
         self._replay = Replay(exported)
-        self._records: list[tuple[bytes, Program | None, Difference | None]] = []
-        """The checkpoints after 0, 250, 500, ... commands, as far as the cursor has advanced."""
+        self._records: list[tuple[int, bytes, Program | None, Difference | None]] = []
+        """The checkpoints, as far as the cursor has advanced, each with the number of commands before it."""
         self.done = 0
 
     @property
@@ -51,24 +53,30 @@ class Cursor:
         if that state depends on a command whose outcome differs from the log. The cursor can then still seek elsewhere.
         """
         assert 0 <= place <= len(self._commands)
+        with reading():
+            through = entry_end(self._commands, place)
+        self._seek(through)
+        self._seek(place)
+
+    def _seek(self, place: int) -> None:
         with self._replay.checked(), reading():
             if not self._records:
                 self._replay.begin()
                 self._keep()
             if place < self.done:
-                self._go_back(place // RECORD_EVERY)
+                self._go_back(place)
             while self.done < place:
                 self._replay.step(self._commands[self.done])
                 self.done += 1
-                if self.done == RECORD_EVERY * len(self._records):
+                if self.done >= self._records[-1][0] + RECORD_EVERY and entry_end(self._commands, self.done) == self.done:
                     self._keep()
 
     def _keep(self) -> None:
         live = self._replay.live
-        self._records.append((live.record(), live.program if live.alive else None, self._replay.mismatch))
+        self._records.append((self.done, live.record(), live.program if live.alive else None, self._replay.mismatch))
 
-    def _go_back(self, number: int) -> None:
-        record, program, self._replay.mismatch = self._records[number]
+    def _go_back(self, place: int) -> None:
+        number = bisect_right(self._records, place, key=lambda each: each[0]) - 1
+        self.done, record, program, self._replay.mismatch = self._records[number]
         self._replay.close()
         self._replay.live = LiveDocument.load(self._replay.live.id, record, program)
-        self.done = RECORD_EVERY * number

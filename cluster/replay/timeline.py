@@ -1,7 +1,7 @@
 """Time travel: reconstructs earlier states of a document by replaying its history up to a position.
 
 Invariant: for the same code, viewer and verdicts, a position yields the same view as when it was the latest position.
-A state that depends on a command whose outcome differs from the log is never returned.
+A state that depends on a command whose outcome or writes differ from the log is never returned.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.documents.state.patches.patch import same, steps_of
 from cluster.documents.verdicts import Verdict
 from cluster.errors import InvalidRequest, PermissionDenied, PositionMoved, UnknownDocument
 from cluster.ids import Position, Principal
-from cluster.replay.file import epoch_at, position_of
+from cluster.replay.file import entry_end, epoch_at, position_of
 from cluster.replay.redacted_export import NO_SEED, seen_past
 from cluster.replay.roles import AssumedRoles
 from cluster.replay.verify import Replay, instance_in, reading
@@ -109,9 +109,16 @@ def _unchecked_states(replay: Replay, exported: dict[str, Any]) -> Iterator[tupl
 def _until(exported: dict[str, Any], epoch: int, index: int) -> dict[str, Any]:
     """Return the history up to an index of an epoch, where index 0 means the end of the epoch.
 
-    Later commands must not run, because a shard recovery starts a new epoch on the same instance.
+    Later commands must not run, because a shard recovery starts a new epoch on the same instance. If they share a log entry
+    with the last one, a separate replay runs them, to compare the hash chain. That raises like `steps`.
     """
-    return cut(exported, Position(epoch, index or sys.maxsize))
+    history = cut(exported, Position(epoch, index or sys.maxsize))
+    rows = exported["commands"]
+    with reading():
+        through = entry_end(rows, len(history["commands"]))
+    if through > len(history["commands"]):
+        end(exported | {"commands": rows[:through]})
+    return history
 
 
 def _begin_replay(exported: dict[str, Any]) -> Replay:

@@ -5298,7 +5298,7 @@ class HistoryCommand(_message.Message):
     answer: _builtins.bytes
     """The result, as JSON."""
     chain: _builtins.bytes
-    """Always empty. InspectDocument returns the current value of the document's hash chain."""
+    """On the document's last command in a log entry, the first 8 bytes of its hash chain before that entry and after it."""
     code_hash: _builtins.bytes
     """The hash of the bundle that executed the command."""
     seed: _builtins.bytes

@@ -7,10 +7,13 @@ import pytest
 from cluster import Principal
 from cluster.errors import ReplayDiffers
 from cluster.examples.chat import Room
+from cluster.foundation.session.operations import Kind
 from cluster.replay import cursor, timeline
 from cluster.replay.audit import audit
 from cluster.replay.cursor import Cursor
 from cluster.replay.verify import replay
+from tests.node.core.replays import history_of
+from tests.node.core.world import tallies
 
 ANN = Principal("ann", "acme")
 READERS = {
@@ -42,7 +45,9 @@ def history_with(logged, *, recreated=False):
     return history
 
 
-@pytest.mark.parametrize("logged", [{"code": "REFUSED"}, {"answer": '"other"'}], ids=["code", "answer"])
+@pytest.mark.parametrize(
+    "logged", [{"code": "REFUSED"}, {"answer": '"other"'}, {"payload": '{"text":"other"}'}], ids=["code", "answer", "write"]
+)
 @pytest.mark.parametrize("reader", READERS)
 def test_every_reader_names_the_command_that_differs(reader, logged):
     with pytest.raises(ReplayDiffers, match=r"differs from the log at 1\.3"):
@@ -67,3 +72,22 @@ def test_states_that_do_not_depend_on_the_command_are_available(monkeypatch):
         going.go_to(independent)
         with pytest.raises(ReplayDiffers):
             going.go_to(4)
+
+
+def test_a_state_within_a_log_entry_is_confirmed_by_the_end_of_that_entry(monkeypatch):
+    monkeypatch.setattr(cursor, "RECORD_EVERY", 1)
+    world, client = tallies("a")
+    client.submit_all(*[client.operation(Kind.SEND, "a", "add") for _ in range(4)])
+    world.run(100)
+    history = history_of(world, "tally", "a")
+    assert ["chain" in row for row in history["commands"]] == [True, True, False, False, True]
+    going = Cursor(history)
+    for place in (5, 3, 5, 4):
+        going.go_to(place)
+        assert going.instance.state() == timeline.at(history, place)[1].state()
+
+    history["commands"][2]["time_ms"] += 1
+    assert timeline.at(history, 2)[0].index == 2
+    for read in (lambda: timeline.at(history, 3), lambda: Cursor(history).go_to(3)):
+        with pytest.raises(ReplayDiffers, match=r"at 1\.3: the writes are not equal"):
+            read()

@@ -212,6 +212,7 @@ def test_the_end_of_an_epoch_has_nothing_of_the_epoch_after_a_recovery() -> None
     history = counter.history()
     for row in history["commands"][2:]:
         row["position"]["epoch"] += EPOCHS_SKIPPED
+        del row["chain"]  # it covers the epoch
     position, instance = at(history, 0, epoch=1)
     assert (position, instance.state()["total"]) == (Position(1, 2), 1)
     assert difference(history, 1, 0, None, epoch=1)[1:] == (

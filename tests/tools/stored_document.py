@@ -66,5 +66,6 @@ def _command(row):
         **{name: row[name].encode() for name in ("payload", "answer")},
         **{name: bytes.fromhex(row[name]) for name in ("seed", "code_hash")},
         **dict(zip(("steps_max", "state_bytes_max", "asks_bytes_max"), row.get("limits", ()), strict=False)),
+        "chain": bytes.fromhex(row.get("chain", "")),
         "kind": CommandKind[row["kind"].upper()].public_name,
     }

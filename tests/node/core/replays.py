@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from cluster.ids import Position
 from cluster.replay.file import exported, stored_rows
 from cluster.replay.verify import Verdict, replay
@@ -10,7 +12,13 @@ from tests.node.core.world import World
 
 
 def replayed(world: World, space: str, key: str) -> tuple[list[str], Verdict]:
-    """How each command ended, and the verdict. The document must not have been deleted."""
+    """How each command ended, and the verdict."""
+    history = history_of(world, space, key)
+    return [row["code"] for row in history["commands"]], replay(history)
+
+
+def history_of(world: World, space: str, key: str) -> dict[str, Any]:
+    """The exported history of a document that has never been deleted."""
     shard = next(iter(world.nodes.values())).core.routing.shard_of(space, key)
     core = world.leader_of(shard).core
     live = core.replicas[shard].cache.get(space, key)
@@ -18,4 +26,4 @@ def replayed(world: World, space: str, key: str) -> tuple[list[str], Verdict]:
     rows = [row for first, _, body in found for row in stored_rows(live.epoch, first, decode_row(body))]
     bundles = {code: core.code.bundles.get(bytes.fromhex(code)) for code in {row["code_hash"] for row in rows} if code}
     position = Position(live.epoch, live.index)
-    return [row["code"] for row in rows], replay(exported(live.id, position, live.chain, rows, bundles, whole=True))
+    return exported(live.id, position, live.chain, rows, bundles, whole=True)

@@ -108,6 +108,8 @@ async def test_history_shows_the_latest_epoch_by_default_and_marks_the_command_t
         (3, False),
         (4, False),
     ]
+    assert [len(each["chain"]) for each in first] == [0, 16, 16, 16], "the first two commands share an entry"
+    assert first[1]["chain"][8:] == first[2]["chain"][:8]
     latest = (await admin.call("ReadHistory", document=DOCUMENT))["commands"]
     assert [each["position"] for each in latest] == [{"epoch": 2, "index": 1}]
 
