@@ -2,11 +2,12 @@
 
 The kernel preserves unsynced writes if only the process dies. The node therefore stores the kernel's boot ID at startup, and
 removes it after the last sync of a clean shutdown. A different boot ID at the next start indicates a power loss. On a system
-without boot IDs, every crash counts as a power loss.
+without boot IDs, every crash counts as a power loss. So does a failed sync, after which the kernel may drop the unsynced writes.
 """
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -37,6 +38,15 @@ def kernel_boot_id() -> str:
         return _BOOT_ID.read_text().strip()
     except OSError:
         return ""
+
+
+def record_failed_sync(directory: Path) -> None:
+    """Make the next start count as one after a power loss.
+
+    Emptying the file needs neither space nor a sync: the kernel keeps the change until a reboot, which has the same effect.
+    """
+    with suppress(OSError):  # the node is already stopping because of its disk
+        os.truncate(directory / POWER_FILE, 0)
 
 
 class PowerLossDetector:

@@ -2,6 +2,8 @@
 
 import pytest
 
+from cluster.errors import StorageFull, SyncFailed
+from cluster.node.membership.data_directory import note_failure
 from cluster.node.watchdogs.power_loss import POWER_FILE, PowerLossDetector
 
 
@@ -24,3 +26,10 @@ def test_only_a_power_loss_is_remembered(tmp_path, first, stops, second, lost_be
 def test_a_damaged_file_counts_as_a_power_loss(tmp_path):
     (tmp_path / POWER_FILE).write_bytes(b"{garbage")
     assert PowerLossDetector(tmp_path, 7, "a").lost_before == 7
+
+
+@pytest.mark.parametrize(("error", "lost_before"), [(SyncFailed, 2), (StorageFull, 0)])
+def test_a_failed_sync_counts_as_a_power_loss(tmp_path, error, lost_before):
+    PowerLossDetector(tmp_path, 1, "a")
+    note_failure(tmp_path, error("the disk failed"))
+    assert PowerLossDetector(tmp_path, 2, "a").lost_before == lost_before
