@@ -13,6 +13,7 @@ from cluster.errors import InvalidRequest
 from cluster.ids import NodeId
 from cluster.node.core.context import CoreContext
 from cluster.node.core.files.fetcher import FileFetcher
+from cluster.node.core.files.verifier import FileVerifier
 from cluster.shard.files.state import Files, Upload
 from cluster.shard.messages.files import Hold, HoldQuery, HoldReply, HoldRequest
 from cluster.shard.replica import ShardReplica
@@ -39,6 +40,7 @@ class FileQuorumTracker:
         self._turn = context.turn
         self._files = files
         self._fetcher = fetcher
+        self._verifier = FileVerifier(files, self._confirm)
         self._due_ms: dict[Upload, float] = {}
         """When to recheck each upload for which requests were sent."""
         self._known_until_ms: dict[Upload, float] = {}
@@ -47,7 +49,7 @@ class FileQuorumTracker:
     @property
     def deadline_ms(self) -> float:
         """When requests to voters must next be sent or repeated."""
-        if self._files.promised_soon:
+        if self._files.promised_soon or self._verifier.busy:
             return -math.inf
         if not self._files.wanted:
             return math.inf
@@ -59,6 +61,7 @@ class FileQuorumTracker:
             self._files.renew(hold, self._turn.batch)
             self._files.need(hold.hash, hold.size)
         self._files.promised_soon.clear()
+        self._verifier.step(self._turn.batch)
 
         for upload in [each for each in self._files.wanted if now_ms >= self._due_ms.get(each, -math.inf)]:
             self._look_for_bytes(upload)
@@ -112,7 +115,7 @@ class FileQuorumTracker:
             elif hold is None:
                 self._files.unknown.setdefault(upload, set()).add(node)
             elif self._files.has(hold.hash):
-                self._turn.files_kept.append(hold.upload)
+                self._promise(node, hold)
 
     # -- the voter's side --------------------------------------------------------------------------------------------
 
@@ -142,8 +145,16 @@ class FileQuorumTracker:
             self._promise(node, hold)
 
     def _promise(self, node: NodeId, hold: Hold) -> None:
-        """Confirm a hold once the file is durable."""
-        if self._files.has(hold.hash):
+        """Confirm a hold once the file is intact and durable. A copy from an earlier upload may have become corrupt."""
+        self._verifier.request(node, hold, self._turn.batch)
+
+    def _confirm(self, node: NodeId, hold: Hold) -> None:
+        """Confirm a hold whose file is verified, or fetch the file if it is missing."""
+        is_stored = self._files.has(hold.hash)
+        if node == self._node:
+            if is_stored:
+                self._turn.files_kept.append(hold.upload)
+        elif is_stored:
             self._turn.send_when_durable(node, HoldReply(hold.space, hold.key, hold.upload, hold))
         else:
             self._fetcher.fetch(hold, node)

@@ -5,10 +5,13 @@ import math
 import pytest
 
 from cluster.errors import InvalidRequest
-from cluster.node.core.files import catch_up
+from cluster.node.core.files import catch_up, verifier
 from cluster.node.core.files.quorum import ASK_AGAIN_MS, KNOWN_MS
 from cluster.node.core.snapshot.missing import missing_from
 from cluster.shard.messages.files import FilesQuery, FilesReply, HoldQuery, HoldReply, HoldRequest
+from cluster.shard.storage import keys
+from cluster.shard.storage.engine import Family
+from cluster.shard.storage.files import PART_BYTES
 from tests.node.core.files.file_node import NAME, FileNode, hold_of
 from tests.node.core.snapshot.stubs import Stub, raise_damage
 
@@ -133,6 +136,32 @@ def test_a_voter_confirms_a_hold_only_with_the_file_and_never_shortens_it():
     for until_ms, kept_ms in [(999, 1_000), (1_001, 1_001)]:
         quorum.on_request("n2", HoldRequest(1, hold_of(FILM, until_ms)), 0)
         assert (node.files.holds["u"].until_ms, len(node.end_turn())) == (kept_ms, 1)
+
+
+@pytest.mark.parametrize("is_corrupt", [False, True])
+@pytest.mark.parametrize("leads", [False, True])
+def test_an_earlier_copy_of_a_file_counts_only_if_it_is_intact(leads, is_corrupt, monkeypatch):
+    monkeypatch.setattr(verifier, "PARTS_AT_ONCE", 1)
+    node = FileNode()
+    node.add_replica(leads=leads)
+    data = bytes(PART_BYTES + 1)
+    hold = hold_of(data)
+    receipt = node.files.store.find(node.store(data)).receipt
+    if is_corrupt:
+        node.engine.corrupt(Family.BUNDLES, keys.file_part(receipt, 1), b"rotten")
+
+    def is_confirmed():
+        return bool(node.turn.files_kept) or any(isinstance(item, HoldReply) for _, item in node.end_turn())
+
+    if leads:
+        node.files.keep(hold, node.turn.batch)
+        node.files.want(UPLOAD)
+        node.task.quorum.tick(0)
+    else:
+        node.task.quorum.on_request("n2", HoldRequest(1, hold), 0)
+    assert (is_confirmed(), node.task.quorum.deadline_ms) == (False, -math.inf)
+    node.task.quorum.tick(0)
+    assert (is_confirmed(), hold.hash in node.files.lacking) == (not is_corrupt, is_corrupt)
 
 
 def test_a_move_polls_its_target_and_trusts_the_reply_for_a_limited_time():
