@@ -18,6 +18,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.shard.log_size import OUTLINE_MARKS
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals import expiry
 from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import AnyLoader
@@ -108,6 +109,17 @@ def test_reads_that_a_follower_serves_keep_their_document_although_it_is_evicted
         for cache in caches(world):
             cache.discard()
         client.result(Kind.READ, "room", consistency=Consistency.ANY, space=SPACE)
+    assert_ends_after_a_period(world, client)
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="see docs/internals/known-faults.md")
+def test_a_read_during_a_failover_keeps_its_document(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(expiry, "SETTLING_MS", 0)  # as if the period were much longer than an hour
+    world, client = started()
+    client.result(Kind.CREATE, "room", space=SPACE)
+    world.run(0.3 * PERIOD_MS)
+    client.result(Kind.READ, "room", consistency=Consistency.ANY, space=SPACE)
+    world.leader_of(SHARD).crash()
     assert_ends_after_a_period(world, client)
 
 
