@@ -46,8 +46,6 @@ class Child(Struct, frozen=True):
     """The local replica of a shard that a split has just created. The node core opens it once this turn's batch is written.
 
     leads: whether this node leads the parent shard.
-    copied_through: the state up to this entry came in a snapshot from a leader whose copy may have diverged. This replica
-    therefore cannot confirm that state independently.
     """
 
     split: Split
@@ -56,7 +54,6 @@ class Child(Struct, frozen=True):
     configuration: Configuration
     term: Term
     leads: bool
-    copied_through: LogIndex
 
 
 def prepare(replica: ShardReplica, split: Split) -> SplitStaging:
@@ -204,4 +201,4 @@ def _create_child(
 
     end = min(entry.end, replica.cache.interval[1])  # this node may already host a shard from a later split of the child
     shard = Shard(split.child, split.at, end, 1, voters, index)
-    return Child(split, shard, heir, configuration, term, replica.leads, replica.stored.copied_through)
+    return Child(split, shard, heir, configuration, term, replica.leads)

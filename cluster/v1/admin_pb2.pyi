@@ -561,6 +561,7 @@ class GetStatusResponse(_message.Message):
     SLOW_LINKS_FIELD_NUMBER: _builtins.int
     FAILING_SPACES_FIELD_NUMBER: _builtins.int
     UPGRADES_FIELD_NUMBER: _builtins.int
+    SHARDS_HISTORY_CORRUPT_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -766,6 +767,10 @@ class GetStatusResponse(_message.Message):
         for as long as its space is queried. Empty unless the caller is an observer.
         """
 
+    @_builtins.property
+    def shards_history_corrupt(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The shards in whose command history the serving node has met corruption during a transfer, since it started."""
+
     def __init__(
         self,
         *,
@@ -823,10 +828,11 @@ class GetStatusResponse(_message.Message):
         slow_links: _abc.Iterable[Global___SlowLink] | None = ...,
         failing_spaces: _abc.Iterable[Global___FailingSpace] | None = ...,
         upgrades: _abc.Iterable[Global___BackgroundUpgrade] | None = ...,
+        shards_history_corrupt: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "archive", b"archive", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "distances_ms", b"distances_ms", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "slow_links", b"slow_links", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing", "_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "awaits_hosts", b"awaits_hosts", "blocked_links", b"blocked_links", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "data_directory_missing", b"data_directory_missing", "disk_full", b"disk_full", "distances_ms", b"distances_ms", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failing_spaces", b"failing_spaces", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "index_builds", b"index_builds", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "rejected_hosts", b"rejected_hosts", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "round_trips_us", b"round_trips_us", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_conflicts", b"shard_map_conflicts", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_closed", b"shards_closed", "shards_history_corrupt", b"shards_history_corrupt", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "slow_links", b"slow_links", "upgrades", b"upgrades", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing", "wal_deleted_ms", b"wal_deleted_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__data_directory_missing: _TypeAlias = _typing.Literal["data_directory_missing"]  # noqa: Y015
     _WhichOneofArgType__data_directory_missing: _TypeAlias = _typing.Literal["_data_directory_missing", b"_data_directory_missing"]  # noqa: Y015

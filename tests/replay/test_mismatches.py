@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from cluster import Principal
+from cluster.documents.deploy.bundle import from_path
 from cluster.errors import ReplayDiffers
+from cluster.examples import counter
 from cluster.examples.chat import Room
 from cluster.foundation.session.operations import Kind
 from cluster.replay import cursor, timeline
 from cluster.replay.audit import audit
 from cluster.replay.cursor import Cursor
 from cluster.replay.verify import replay
+from tests.node.core.alarm_cluster import AnyLoader
 from tests.node.core.replays import history_of
 from tests.node.core.world import tallies
 
@@ -76,13 +81,15 @@ def test_states_that_do_not_depend_on_the_command_are_available(monkeypatch):
 
 def test_a_state_within_a_log_entry_is_confirmed_by_the_end_of_that_entry(monkeypatch):
     monkeypatch.setattr(cursor, "RECORD_EVERY", 1)
-    world, client = tallies("a")
-    client.submit_all(*[client.operation(Kind.SEND, "a", "add") for _ in range(4)])
+    world, client = tallies(nodes=1, shards=1, loader=lambda node: AnyLoader())
+    client.deploy("counter", from_path(Path(counter.__file__)).encode())
+    client.result(Kind.CREATE, "a", space="counter")
+    client.submit_all(*[client.operation(Kind.SEND, "a", "add", {"amount": 1}, space="counter") for _ in range(3)])
     world.run(100)
-    history = history_of(world, "tally", "a")
-    assert ["chain" in row for row in history["commands"]] == [True, True, False, False, True]
+    history = history_of(world, "counter", "a")
+    assert ["chain" in row for row in history["commands"]] == [True, True, False, True]
     going = Cursor(history)
-    for place in (5, 3, 5, 4):
+    for place in (4, 3, 4):
         going.go_to(place)
         assert going.instance.state() == timeline.at(history, place)[1].state()
 

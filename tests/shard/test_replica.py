@@ -85,6 +85,14 @@ def test_health_decides_which_reads_are_served(replica, event, outcomes):
     assert list_outcomes(take_turn(replica)) == [*enumerate([*outcomes, "INVALID_REQUEST", "INVALID_REQUEST"])]
 
 
+@pytest.mark.parametrize(("ahead", "outcome"), [(0, ""), (1, "NOT_LEADER")])
+def test_a_follower_serves_no_read_until_it_has_replayed_through_its_snapshot(replica, monkeypatch, ahead, outcome):
+    monkeypatch.setattr(type(replica), "serves", False)
+    replica.stored.fuzzy_through = replica.applied + ahead
+    replica.read_server.take(NEAR, make(1, Kind.READ, consistency=Consistency.ANY), turn := ReadyBuilder(), 0.0)
+    assert list_outcomes(turn) == [(1, outcome)]
+
+
 def test_reads_are_bounded_answered_in_slices_and_never_reach_the_proposer(replica, monkeypatch):
     monkeypatch.setattr(Proposer, "propose", raising(AssertionError("there is no command")))
     monkeypatch.setattr(waiting_reads, "READS_WAITING_MAX", 5)

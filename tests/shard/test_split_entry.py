@@ -27,7 +27,7 @@ def parent(monkeypatch):
     replica = Mock(id=1, replica=1, node="n1", leads=False, health=WELL, child=None, interval_changed=False, split_staging=None)
     replica.shard, replica.staging, replica.log = Shard(1, 10, 90, 1, ()), staging, {0: MEMBERS}
     replica.cache = Mock(interval=(10, 90))
-    replica.stored = Mock(copied_through=7, clears=False, lacking=None, leaving=None, prepare=Mock(return_value=staging))
+    replica.stored = Mock(clears=False, lacking=None, leaving=None, prepare=Mock(return_value=staging))
     replica.proposer.proposals.has_split = False
     replica.raft.configuration = MEMBERS
     replica.raft.configuration_at = lambda index: replica.log[max(each for each in replica.log if each <= index)]
@@ -45,7 +45,7 @@ def test_the_child_continues_after_the_split_entry_with_the_same_term_and_voters
     assert apply_split(parent, end=end)
 
     shard = Shard(2, 50, min(end, 90), 1, (Placement(1, "n1"), Placement(2, "n2")), INDEX)
-    assert parent.child == split.Child(SPLIT, shard, 1, MEMBERS, TERM, leads, 7)
+    assert parent.child == split.Child(SPLIT, shard, 1, MEMBERS, TERM, leads)
     _, _, state, snapshot, _, last, _ = parent.found_stored.call_args.args
     assert (state, snapshot, last) == (HardState(TERM, 0), SnapshotMeta(INDEX, TERM, MEMBERS, INDEX), INDEX + bool(lacking))
     assert (parent.shard, parent.interval_changed, parent.split_staging) == (Shard(1, 10, 50, 2, ()), True, None)

@@ -107,6 +107,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "replicas_incomplete": await incomplete_replicas(core, voters),
+        "shards_history_corrupt": sorted(each.id for each in core.replicas.values() if each.stored.has_corrupt_history),
         "index_builds": await index_builds(core),
         "copies_wanted": core.metadata.current.placement.replication_factor,
         "awaits_hosts": is_awaiting_hosts(context),

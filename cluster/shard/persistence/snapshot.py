@@ -123,6 +123,8 @@ class StoredShard:
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
     copied_through: the state up to this entry was copied from an unverified leader, so this replica cannot confirm it
     independently.
+    fuzzy_through: until this entry is applied, the replay after a snapshot can recreate a document that was purged.
+    has_corrupt_history: whether a transfer has met a corrupt history row since the start.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
     history_arrivals: a counter that increases whenever missing history may have arrived.
     inherits_until_ms: a time on the node's clock. After a split, this replica assumes until then that the local replica of the
@@ -144,6 +146,8 @@ class StoredShard:
         "changed",
         "copied_through",
         "damaged",
+        "fuzzy_through",
+        "has_corrupt_history",
         "history_arrivals",
         "inherits_until_ms",
         "lacking",
@@ -180,7 +184,9 @@ class StoredShard:
         self.changed: ChangedDocuments | None = None
         self._collected: ChangedDocuments | None = None
         cache.note_history(is_awaited=self.lacking is not None)
-        self.copied_through = LogIndex(0)
+        self.copied_through = self._load_copied()
+        self.fuzzy_through = LogIndex(0) if self.lacking is None else self.lacking.last
+        self.has_corrupt_history = False
         self.asked_in_vain = False
         self.history_arrivals = 0
         self.inherits_until_ms = 0.0
@@ -294,6 +300,8 @@ class StoredShard:
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
         if self._cut and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
+        if self.copied_through and heir != NO_HEIR:
+            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_COPIED, msgspec.msgpack.encode(self.copied_through))
         inherited = PurgeRecord(self._cache.purged.floors, erased=self._cache.purged.erased)
         if inherited != NOTHING_PURGED and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(inherited))
@@ -374,7 +382,11 @@ class StoredShard:
         self, lacking: MissingHistory, bytes_max: int, documents: list[bytes] | None = None
     ) -> tuple[list[Piece], bytes, int]:
         """See `read_history`."""
-        return read_history(self._history, lacking, bytes_max, documents)
+        try:
+            return read_history(self._history, lacking, bytes_max, documents)
+        except StorageDamaged:
+            self.has_corrupt_history = True
+            raise
 
     def read_intact_history(self, lacking: MissingHistory, bytes_max: int) -> tuple[list[Piece], bytes, int]:
         """Like `read_history`, but skip corrupt rows. Raises StorageDamaged if the storage engine cannot read a block."""
@@ -460,6 +472,11 @@ class StoredShard:
         self.damaged = what
         self._records.put_transfer_note(batch, keys.SHARD_DAMAGED, what.encode() if what else None)
 
+    def note_copied(self, through: LogIndex, batch: Batch) -> None:
+        """Record that the state up to an entry came from an unverified leader."""
+        self.copied_through = max(self.copied_through, through)
+        self._records.put_transfer_note(batch, keys.SHARD_COPIED, msgspec.msgpack.encode(self.copied_through))
+
     def give_up(self, turn: ReadyBuilder) -> None:
         """Erase an unfinished snapshot."""
         if self.partial is not None:
@@ -484,6 +501,7 @@ class StoredShard:
         self._records.drop_generation(turn.batch, old)
         self.save_metadata(metadata, turn)
         self.opened_at = meta.index
+        self.fuzzy_through = partial.through
         if resets_log:
             self._log.reset(turn.batch, meta)
         self._cache.switch_generation(partial.generation, meta.configuration.lineage)
@@ -624,6 +642,14 @@ class StoredShard:
         except StorageDamaged as error:
             return error.message
         return "" if body is None else body.decode(errors="replace")
+
+    def _load_copied(self) -> LogIndex:
+        """Load `copied_through`. If it is unreadable, all current state counts as a copy."""
+        try:
+            body = self._records.transfer_note(keys.SHARD_COPIED)
+            return LogIndex(0 if body is None else msgspec.msgpack.decode(body, type=int))
+        except (StorageDamaged, msgspec.DecodeError):
+            return self.newest_entry
 
     def _load_lacking(self) -> MissingHistory | None:
         """Load the range of missing history. If it is unreadable, all history from before the start of the log is fetched."""

@@ -78,6 +78,7 @@ SHARD_ISOLATIONS = 20
 SHARD_AMNESIA = 21
 SHARD_SAVED = 22
 SHARD_PURGED = 23
+SHARD_COPIED = 24
 
 _FAMILY_SEED = {family: crc32(family.value.encode()) for family in Family}
 _SHARD_INDEX = struct.Struct(">IQ")

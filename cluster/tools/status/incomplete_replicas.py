@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence, Set
 from typing import Any, Final
 
 from cluster.foundation.humanize import natural_order, numbers
+from cluster.foundation.suggestions import moot
 from cluster.tools.rpc.rows import Row, row_of
 from cluster.tools.status.model import ClusterModel
 
@@ -34,7 +35,8 @@ def incomplete_copies(answers: Sequence[Any], alive: Set[str]) -> Row:
                 continue
             missing = "history" if row["missing"] == _UNAVAILABLE else row["missing"]  # a stopped voter may have it
             incomplete.append({"node_id": answer.node_id, "missing": missing, "shards": row["shards"]})
-    return {"replicas_incomplete": incomplete, "shards_history_lost": sorted(lost)}
+    corrupt = [{"node_id": answer.node_id, "shard": shard} for answer in answers for shard in answer.shards_history_corrupt]
+    return {"replicas_incomplete": incomplete, "shards_history_lost": sorted(lost), "replicas_history_corrupt": corrupt}
 
 
 def warnings(model: ClusterModel) -> Iterator[tuple[str, str, str]]:
@@ -49,3 +51,7 @@ def warnings(model: ClusterModel) -> Iterator[tuple[str, str, str]]:
     if lost := model.data.get("shards_history_lost"):
         text = f"{numbers(lost)}: part of the command history is lost, because no replica can supply it"
         yield "lost_history", text, "current state is unaffected; to list a document's missing commands: moot doc log SPACE/KEY"
+    for row in model.data.get("replicas_history_corrupt", ()):
+        text = f"shard {row['shard']}: part of the command history on {row['node_id']} is corrupt"
+        move = moot("shards move", row["shard"], from_=row["node_id"], to="NODE")
+        yield "corrupt_history", text, f"check that disk, and replace the replica: {move}"

@@ -171,6 +171,13 @@ async def test_only_complete_copies_count(
         assert (f"{copies} of 3 copies complete" in (await typed(nodes, tmp_path)).out) == (copies < 3)
 
 
+async def test_corrupt_history_is_reported_with_its_remedy(tmp_path: Path) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes, shards_history_corrupt=[2])
+        found = (await typed(nodes, tmp_path, "--json")).json["findings"]
+    assert "moot shards move 2 --from n1 --to NODE" in str([each for each in found if each["about"] == "corrupt_history"])
+
+
 async def test_history_is_not_lost_while_a_voter_is_down(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         row = {"missing": "MISSING_DATA_UNAVAILABLE_HISTORY", "voters": ["n1", "n2", "n3"], "shards": [2]}

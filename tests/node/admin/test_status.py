@@ -178,6 +178,8 @@ async def test_a_voter_reports_what_its_copy_is_missing() -> None:
         return [row["missing"].removeprefix("MISSING_DATA_") for row in rows]
 
     assert await missing() == []
+    node.core.replicas[SHARD].stored.has_corrupt_history = True
+    assert (await status(node))["shards_history_corrupt"] == [SHARD]
     node.crash()
     client = world.client(leader.name)
     for amount in range(36):

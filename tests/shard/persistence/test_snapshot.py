@@ -125,15 +125,18 @@ def test_unreadable_notes_fall_back_to_the_safe_assumption():
         disk.stored.note_damage("a bad block", turn.batch)
         disk.stored.note_archived(ArchiveProgress(through=3), turn.batch)
         disk.stored.note_cut(turn.batch)
+        disk.stored.note_copied(2, turn.batch)
         disk.stored.narrow((0, 9), CHILD, 4, turn.batch)
     intact = disk.restart().stored
     assert (intact.damaged, intact.read_archive_progress().through, intact.leaving.heir.shard) == ("a bad block", 3, CHILD)
     assert None not in (disk.stored.old_history, intact.old_history)
+    assert (intact.copied_through, intact.fuzzy_through) == (2, 4)
 
     kinds = keys.SHARD_PARTIAL, keys.SHARD_LACKING, keys.SHARD_DAMAGED, keys.SHARD_ARCHIVED, keys.SHARD_CUT, keys.SHARD_LEAVING
     for family in Family:
-        disk.corrupt(family, lambda key, _: key in [keys.shard_meta(SHARD, kind) for kind in kinds])
+        disk.corrupt(family, lambda key, _: key in [keys.shard_meta(SHARD, kind) for kind in (*kinds, keys.SHARD_COPIED)])
     stored = disk.restart().stored
+    assert stored.copied_through == 4
     assert (stored.partial, stored.lacking, stored.leaving.heir) == (None, MissingHistory(0, 4, b""), SplitChild(NO_HEIR, 0))
     assert stored.read_archive_progress() == ArchiveProgress()
     assert stored.damaged not in ("", "a bad block")
@@ -146,11 +149,12 @@ def test_reading_intact_history_skips_exactly_the_corrupt_rows():
     rows = all_rows(disk.history)
     disk.corrupt(Family.HISTORY, lambda key, _: key.endswith(rows[1][0]))
 
+    assert not disk.stored.has_corrupt_history
     found, after = [], b""
     for _ in rows:
         page, after, _ = disk.stored.read_intact_history(MissingHistory(0, 9, after), 4096)
         found += page
-    assert found == [rows[0], rows[2]]
+    assert (found, disk.stored.has_corrupt_history) == ([rows[0], rows[2]], True)
 
 
 @pytest.mark.parametrize("heir", [CHILD, NO_HEIR])

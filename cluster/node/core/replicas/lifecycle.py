@@ -304,7 +304,6 @@ class ReplicaLifecycle:
         self._held.opening.clear()
         for child in children:
             replica = self._held.open(self._held.records[child.shard.shard], now_ms)
-            replica.stored.copied_through = child.copied_through
             self._liveness.floor_term(replica.id, child.term)
             self._join(replica, now_ms)
             if child.leads:

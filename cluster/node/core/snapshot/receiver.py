@@ -216,7 +216,7 @@ class SnapshotReceiver:
         if whole_until < ends:
             replica.narrow((start, whole_until), NO_HEIR, turn)
         if end.doubted or partial.doubted:
-            replica.stored.copied_through = max(replica.stored.copied_through, partial.through)
+            replica.stored.note_copied(partial.through, turn.batch)
         replica.handle(SnapshotInstalled(chunk.sender, end.meta), now_ms, turn)
         self.installed += 1
         return True

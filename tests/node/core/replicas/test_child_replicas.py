@@ -54,7 +54,7 @@ def test_a_split_never_recreates_a_voter_that_may_have_made_promises(monkeypatch
             replica_set.recovery.bar(frozenset(), [Continuation(number, 0, 0, 0, Extent(0, 9, 9), ())])
         monkeypatch.setattr(type(parent.raft), "configuration", replace(FIRST, recovered=(1,) * is_recovered))
 
-        parent.child = Child(Split(SHARD, AT, number), child, 1, FIRST, 4, False, 0)
+        parent.child = Child(Split(SHARD, AT, number), child, 1, FIRST, 4, False)
         parent.interval_changed = True
         replica_set.lifecycle.record_split(parent)
 

@@ -46,7 +46,7 @@ def test_only_a_replica_that_the_node_cannot_have_had_is_reported_absent(node, r
 @pytest.mark.parametrize(("leads", "withholds"), [(False, False), (True, True)])
 def test_a_child_opens_with_its_waiting_request_and_campaigns_on_the_leader_of_its_parent(node, leads, withholds):
     node.held.save(build_record())
-    node.held.opening[1] = child = Spy(shard=WHOLE, term=4, leads=leads, copied_through=17)
+    node.held.opening[1] = child = Spy(shard=WHOLE, term=4, leads=leads)
     node.recovery.withholds_vote.return_value = withholds
     for message in (VOTE, Spy(__class__=AppendEntriesReply)):
         node.lifecycle.on_stray("n2", RaftItem(1, 2, 1, message))
@@ -56,7 +56,7 @@ def test_a_child_opens_with_its_waiting_request_and_campaigns_on_the_leader_of_i
 
     replica = node.replicas[1]
     assert replica.receive.mock_calls == [call(2, "n2", VOTE)] * (not withholds)
-    assert (bool(node.schedule.ready), replica.stored.copied_through, node.lifecycle.busy) == (not withholds, 17, False)
+    assert (bool(node.schedule.ready), node.lifecycle.busy) == (not withholds, False)
     assert [type(each.args[0]) for each in replica.handle.mock_calls] == [Campaign] * leads
     assert node.replica_changed.call_count == 1 + leads
     node.liveness.floor_term.assert_called_once_with(1, 4)

@@ -284,11 +284,13 @@ def test_history_is_handed_over_after_a_truncation_point_received_from_a_peer() 
     assert history.earliest_index(document, 1) == 2
 
 
-def test_a_copy_made_during_a_dispute_has_no_vote_in_the_new_shard_either() -> None:
+def test_a_copy_made_during_a_dispute_has_no_vote_after_a_split_and_a_restart() -> None:
     world, _ = started()
     node = world.others(world.leader_of(PARENT))[0]
     copied_through = node.core.replicas[PARENT].stored.copied_through = node.core.replicas[PARENT].applied
     split(world)
+    node.crash(lose_unsynced=False)
+    node.boot()
     assert node.core.replicas[CHILD].stored.copied_through == copied_through > 0
 
 
