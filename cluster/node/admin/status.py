@@ -25,7 +25,7 @@ from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.admin.shards import retired_copies
 from cluster.node.admin.shards.document_time import documents_ahead
-from cluster.node.admin.shards.incomplete import incomplete_replicas, index_builds
+from cluster.node.admin.shards.incomplete import index_builds, missing_data
 from cluster.node.admin.shards.listing import shards_changing
 from cluster.node.admin.shards.replays import replaying_replicas
 from cluster.node.admin.shards.replication import is_awaiting_hosts
@@ -106,8 +106,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "code_lost": _lost_code(core) if is_observer else [],
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
-        "replicas_incomplete": await incomplete_replicas(core, voters),
-        "shards_history_corrupt": sorted(each.id for each in core.replicas.values() if each.stored.has_corrupt_history),
+        **await missing_data(core, voters),
         "index_builds": await index_builds(core),
         "copies_wanted": core.metadata.current.placement.replication_factor,
         "awaits_hosts": is_awaiting_hosts(context),

@@ -25,6 +25,12 @@ FILES_LOOKED_UP_MAX: Final = 16
 """If more files are missing, every shard that references any file counts as incomplete, to bound the number of reads."""
 
 
+async def missing_data(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> Row:
+    """Return the fields of `GetStatusResponse` about data that local replicas lack or cannot read."""
+    corrupt = sorted(each.id for each in core.replicas.values() if each.stored.has_corrupt_history)
+    return {"replicas_incomplete": await incomplete_replicas(core, voters), "shards_history_corrupt": corrupt}
+
+
 async def incomplete_replicas(core: NodeCore, voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
     """Return `GetStatusResponse.replicas_incomplete`. voters: the voters of each shard."""
     awaited = core.files.awaited_files()

@@ -57,7 +57,7 @@ def test_replay_is_exact_and_the_chain_covers_verdicts(tmp_path):
 
     history["commands"][-1]["verdicts"] = {f"orgs.is_agent/{desk.org}": True}
     result = replay(history)
-    assert (result.differences, result.chain) == ([], "differs")
+    assert ([each.what for each in result.differences], result.chain) == (["chain"], "differs")
 
 
 def test_a_past_view_has_no_verdicts():
