@@ -151,6 +151,16 @@ async def test_the_form_of_a_constructor_comes_before_a_document_that_its_first_
                 await tab.until(f"viewer({viewer}).querySelector('.view dd')?.innerText === '{size}'")
             await tab.run("window.confirm = () => true; restart.click()")
             await tab.until("formOf(0, 'Create the document') !== null")
+
+        # Another tab starts over, while the browser delays this one's polls.
+        await tab.press(1, "Create the document", size="9")
+        await tab.until("viewer(0).querySelector('.view dd')?.innerText === '9'")
+        await tab.run("{ const real = setTimeout; setTimeout = (run, ms) => ms === 250 ? (window.poll = run) : real(run, ms) }")
+        await tab.until("window.poll !== undefined")
+        await page.post("/api/restart", {})
+        await tab.until("viewer(0).querySelector('.view dd')?.innerText !== '9'")
+        assert not (await page.get("/api/news?key=main")).json["exists"]
+        await tab.until("poll() ?? formOf(0, 'Create the document') !== null")
         assert tab.complaints == []
 
 

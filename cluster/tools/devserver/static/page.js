@@ -156,9 +156,7 @@ function begin() {
   });
   byId("consent").addEventListener("click", () => post("/api/consent", { digest: page.code.pending_plan }));
   byId("restart").addEventListener("click", () => {
-    if (!confirm("Delete all documents and restart with the latest code?")) return;
-    select(); // an open watch might create the document again at once
-    post("/api/restart", {});
+    if (confirm("Delete all documents and restart with the latest code?")) post("/api/restart", {});
   });
   follow();
 }

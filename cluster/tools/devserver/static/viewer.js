@@ -20,6 +20,21 @@ function formComesFirst() {
   return page.news.epoch === 0 && onMissing === "create" && Object.keys(construct.parameters.properties).length > 0;
 }
 
+/**
+ * A WebSocket class that opens only while the server has the documents of `cluster`. A client reconnects by itself, and after a
+ * restart its watch would create the document again.
+ */
+const socketTo = (cluster) => class extends WebSocket {
+  /** @param {() => void} begin */
+  set onopen(begin) {
+    super.onopen = async () => {
+      const news = await ask(`/api/news?${about()}`).catch(() => ({}));
+      if (news.cluster === cluster) begin();
+      else page.hurry();
+    };
+  }
+};
+
 export class Viewer {
   /** @type {any} */ client;
   /** @type {any} */ document;
@@ -76,7 +91,7 @@ export class Viewer {
     const isNew = !this.client;
     if (isNew) {
       this.forgetOutcome();
-      this.client = connect({ principal: this.who, warnUnsent: false });
+      this.client = connect({ principal: this.who, warnUnsent: false, WebSocket: socketTo(page.news.cluster) });
       this.client.subscribe(() => this.draw());
       this.document = this.client.document(`${page.space}/${page.key}`);
     }
