@@ -7,19 +7,15 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from tests.tools.devserver.browser import Tab
+from tests.tools.devserver.gestures import mouse, query
 
 ATTEMPTS = 5
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 
-def element(selector: str) -> str:
-    """An expression for the first element that matches."""
-    return f"document.querySelector({json.dumps(selector)})"
-
-
 async def shows(tab: Tab, selector: str, wanted: str) -> str:
     """Wait until an element is visible and contains some text, and return all its text."""
-    found = element(selector)
+    found = query(selector)
     return str(
         await tab.until(f"{found}.checkVisibility() && {found}.innerText.includes({json.dumps(wanted)}) && {found}.innerText")
     )
@@ -28,7 +24,7 @@ async def shows(tab: Tab, selector: str, wanted: str) -> str:
 @asynccontextmanager
 async def holding(tab: Tab, selector: str, count: int = 1) -> AsyncIterator[None]:
     """Hold the mouse button on an element while the block runs. `count` is 2 for the second click of a double click."""
-    found = element(selector)
+    found = query(selector)
     for _ in range(ATTEMPTS):
         await tab.until(f"{found}.checkVisibility()")
         await tab.run(f"{found}.scrollIntoView({{block: 'center'}})")
@@ -36,15 +32,15 @@ async def holding(tab: Tab, selector: str, count: int = 1) -> AsyncIterator[None
             f"addEventListener('pointerdown', (event) => window.hit = {found}.contains(event.target), {{once: true}})"
         )
         box = await tab.run(f"{found}.getClientRects()[0].toJSON()")
-        mouse = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2, "button": "left", "clickCount": count}
-        await tab.call("Input.dispatchMouseEvent", type="mousePressed", **mouse)
+        center = (box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)
+        await mouse(tab, center, "mousePressed", count=count)
         if await tab.run("hit"):
             break
-        await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse | {"x": 0, "y": 0})  # a new finding moved it
+        await mouse(tab, (0, 0), "mouseReleased", count=count)  # a new finding moved it
     else:
         raise AssertionError(f"something covers {selector}")
     yield
-    await tab.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse)
+    await mouse(tab, center, "mouseReleased", count=count)
 
 
 async def click(tab: Tab, selector: str, count: int = 1) -> None:
@@ -55,6 +51,6 @@ async def click(tab: Tab, selector: str, count: int = 1) -> None:
 
 async def type_into(tab: Tab, selector: str, text: str) -> None:
     """Replace the text of an input."""
-    await tab.until(f"{element(selector)}.checkVisibility()")
-    await tab.run(f"{element(selector)}.focus(); {element(selector)}.select()")
+    await tab.until(f"{query(selector)}.checkVisibility()")
+    await tab.run(f"{query(selector)}.focus(); {query(selector)}.select()")
     await tab.call("Input.insertText", text=text)

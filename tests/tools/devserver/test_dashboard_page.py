@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import pytest
 
 from chaos.live.processes import LiveCluster
-from cluster.errors import Unavailable
+from cluster.errors import PermissionDenied, Unavailable
 from cluster.tools.dashboard import poller
 from cluster.tools.dashboard.actions import Actions
 from cluster.tools.local.connections import access_to_local
@@ -21,8 +21,9 @@ from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.status.healthy_cluster import well
 from tests.cli.terminal import patience
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.dashboard_input import OVERFLOW, click, element, holding, shows
+from tests.tools.devserver.dashboard_input import OVERFLOW, click, holding, shows
 from tests.tools.devserver.dashboard_serving import dashboard
+from tests.tools.devserver.gestures import enter_text, offline, query, resize
 from tests.tools.devserver.projects import places_of
 
 pytestmark = [
@@ -33,6 +34,8 @@ pytestmark = [
 CONTROLS = {"button", "link", "textbox", "searchbox", "combobox", "slider", "checkbox", "img", "table", "DisclosureTriangle"}
 SLIDER = "document.querySelector('#document input[type=range]')"
 FAILURE = {"error_id": "e1", "traceback": "KeyError", "document": {"space": "shop", "key": "50%25 off"}}
+
+SUBMIT = "#node-change [type=submit]"
 
 
 async def nameless(tab: Tab) -> list[Any]:
@@ -63,9 +66,15 @@ async def text(tab: Tab, selector: str) -> str:
     return str(await tab.run(f"document.querySelector({selector!r}).innerText"))
 
 
+async def a_pasted_key_connects(tab: Tab, url: str) -> None:
+    await shows(tab, "#lost", "the access key is missing")
+    await tab.call("Page.navigate", url=url)
+    await tab.until("document.querySelector('#lost').hidden && location.hash === '#/documents/shop/100%'")
+
+
 async def a_held_click_acts_although_a_refresh_would_move_its_button(tab: Tab, node: ScriptedNode) -> None:
     # In a page that scrolls, the browser would compensate for the new finding.
-    await tab.call("Emulation.setDeviceMetricsOverride", width=1280, height=2000, deviceScaleFactor=1, mobile=False)
+    await resize(tab, (1280, 2000))
     await shows(tab, "h1", "healthy")
     async with holding(tab, "#nodes button"):
         well([node], healthy=False, shards_under_replicated=[3])
@@ -74,11 +83,33 @@ async def a_held_click_acts_although_a_refresh_would_move_its_button(tab: Tab, n
     await shows(tab, "#findings", "shard 3")
 
 
+async def a_refused_drain_shows_the_error_of_the_command(tab: Tab, node: ScriptedNode) -> None:
+    node.answers["ChangeStanding"] = [{"node_id": "n1", "blockers": [{"shard_id": 4}]}]
+    await click(tab, SUBMIT)
+    told = await shows(tab, "#node-change .told", "n1")
+    assert told.startswith("Refused")
+    assert "error: n1 cannot be drained: blocked by shard 4" in told
+
+
+async def a_cut_network_is_shown_until_it_ends(tab: Tab) -> None:
+    async with offline(tab):
+        await tab.run("document.dispatchEvent(new Event('visibilitychange'))")  # the emulation spares an open stream
+        await shows(tab, "#pulse", "not connected")
+        await click(tab, SUBMIT)
+        await shows(tab, "#node-change .told", "Outcome unknown")
+        await click(tab, "#node-change .bar button")
+        await click(tab, "#nodes button")
+        await tab.until(query("#node-change .next[data-shape]"))
+    await shows(tab, "#pulse", "live")
+    await shows(tab, "#shards", "system")
+    assert "not responding" not in await text(tab, "main")
+
+
 async def every_shard_can_be_reached(tab: Tab) -> None:
     for last in (211, 249):
         await click(tab, "#shards .more")
-        await tab.until(element(f"#shards [data-key='{last}']"))
-    assert await tab.run(element("#shards .more")) is None
+        await tab.until(query(f"#shards [data-key='{last}']"))
+    assert await tab.run(query("#shards .more")) is None
 
 
 async def a_new_failure_leaves_an_open_traceback_as_it_is(tab: Tab, node: ScriptedNode) -> None:
@@ -98,6 +129,22 @@ async def a_new_failure_leaves_an_open_traceback_as_it_is(tab: Tab, node: Script
     assert await tab.run("[document.activeElement === traceback, String(getSelection()).trim()]") == [True, "KeyError"]
 
 
+async def a_pending_alarm_is_shown_although_no_node_has_its_traceback(tab: Tab, node: ScriptedNode) -> None:
+    node.answers["ListSpaceErrors"] = [{}]
+    node.answers["ListFailures"] = [{"failures": [{"key": "main", "kind": "alarm", "channel": "ring", "error_id": "e4"}]}]
+    well([node])
+    assert "alarm ring" in await shows(tab, ".space", "1 pending command")
+
+
+async def the_list_of_an_owner_follows_the_address(tab: Tab, node: ScriptedNode) -> None:
+    node.answers["ListSpaces"] = [PermissionDenied("only observers may list the spaces")]
+    await tab.run("location.hash = '#/documents'")
+    await enter_text(tab, "input#finder-space", "a typo")
+    await shows(tab, "#found-note", "a typo")
+    await tab.run("location.hash = '#/documents/a link'")
+    await shows(tab, "#found-note", "a link")
+
+
 async def a_hidden_tab_frees_its_connection(tab: Tab) -> None:
     await tab.run("""{
       const original = fetch;
@@ -112,7 +159,7 @@ async def a_hidden_tab_frees_its_connection(tab: Tab) -> None:
     assert await text(tab, "#pulse") != "not connected"
 
 
-async def test_a_refresh_disturbs_nothing_and_everything_can_be_reached(tmp_path: Path) -> None:
+async def test_the_page_says_what_is_true_and_a_refresh_disturbs_nothing(tmp_path: Path) -> None:
     async with scripted("n1") as (node,):
         well([node])
         node.answers["ListNodes"][0]["routers"] = [{"name": "r1", "gateway_address": "127.0.0.1:7500", "version": "0.5.0"}]
@@ -121,16 +168,21 @@ async def test_a_refresh_disturbs_nothing_and_everything_can_be_reached(tmp_path
         node.answers["ListSpaceErrors"] = [{"errors": [FAILURE]}]
         node.answers["ListFailures"] = [{}]
         async with (
-            dashboard(lambda: places_of([node]), actions=Actions()) as page,
+            dashboard(lambda: places_of([node]), key="sesame", actions=Actions(["--address", node.address])) as page,
             browsing(f"{page.url}#/documents/shop/100%", tmp_path, ready="document.body") as tab,
         ):
+            await a_pasted_key_connects(tab, f"{page.url}#key=sesame")
             await click(tab, "nav [data-view=cluster]")
             assert (await shows(tab, "#routers tbody", "r1")).split() == ["r1", "127.0.0.1:7500", "0.5.0"]
             await a_held_click_acts_although_a_refresh_would_move_its_button(tab, node)
+            await a_refused_drain_shows_the_error_of_the_command(tab, node)
+            await a_cut_network_is_shown_until_it_ends(tab)
             await every_shard_can_be_reached(tab)
             await a_new_failure_leaves_an_open_traceback_as_it_is(tab, node)
+            await a_pending_alarm_is_shown_although_no_node_has_its_traceback(tab, node)
             await tab.run("document.querySelector('.skip').click()")
             assert await tab.run("[location.hash, document.activeElement.id]") == ["#/spaces", "main"]
+            await the_list_of_an_owner_follows_the_address(tab, node)
             await a_hidden_tab_frees_its_connection(tab)
             assert tab.complaints == []
 

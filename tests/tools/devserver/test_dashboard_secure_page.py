@@ -19,10 +19,12 @@ from cluster.errors import HandlerFailed
 from cluster.v1 import admin_pb2
 from tests.cli.terminal import environment
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
-from tests.tools.devserver.dashboard_input import OVERFLOW, click, element, shows, type_into
+from tests.tools.devserver.dashboard_input import OVERFLOW, click, shows, type_into
+from tests.tools.devserver.gestures import PHONE, enter_text, query, resize
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.extended,
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; these tests are about a page in a browser"),
 ]
 
@@ -101,7 +103,7 @@ async def a_refused_drain_shows_the_error_until_its_cause_is_gone(tab: Tab, live
     assert await tab.run(OVERFLOW) == 0
 
     await set_standing("n1", admin_pb2.NODE_STANDING_ACTIVE, "alive")
-    await tab.until(f"{element('#node-change .told')}.innerText === ''")
+    await tab.until(f"{query('#node-change .told')}.innerText === ''")
     await click(tab, "#nodes [data-key=n2] button")
     await click(tab, SUBMIT)
     assert "n2 is active" in await shows(tab, "#node-change .told", "Done")
@@ -119,6 +121,36 @@ async def a_double_click_sends_once_to_the_exact_key(tab: Tab, live: LiveCluster
     assert await tab.run(OVERFLOW) == 0
     async with live.client() as client:
         assert [(await client.read("shop", key)).value["notes"] for key in ("pad", "pad ")] == [[], [f" {LONG_KEY} "]]
+
+
+async def a_document_is_found_explained_and_reverted(tab: Tab, live: LiveCluster, name: str) -> None:
+    key = f"of-{name}"
+    async with live.client() as client:
+        await client.create("shop", key, {})
+        for text in ("tea", "milk"):
+            await client.send("shop", key, "note", {"text": text})
+    await tab.run("location.hash = '#/documents/shop'")
+    await shows(tab, "#found", key)
+    await type_into(tab, "#finder-key", key)
+    await enter_text(tab, "#finder-text", "milk")
+    await shows(tab, "#found-note", "Found in 1 of 1 document.")
+    await click(tab, "#found a")
+    await click(tab, ".value [data-key='1'] .leaf")
+    await shows(tab, ".why li", "milk")
+    await click(tab, ".log [data-key='1.2'] button")
+    await click(tab, ".undo summary")
+    await type_into(tab, ".undo [name=reason]", "sour")
+    await shows(tab, ".undo code", f"moot --context {name}.toml doc repair shop/{key} --back-to 1.2 --reason=sour")
+    await click(tab, ".undo [type=submit]")
+    await shows(tab, ".undo .told", "Done")
+    await shows(tab, ".log", "sour")
+    assert await tab.run(OVERFLOW) == 0
+
+    await live.ask(live.nodes[0], "EraseDocument", document={"space": "shop", "key": key}, reason="asked", history=True)
+    await shows(tab, "#document .status", "was erased")
+    await tab.until("!document.body.outerHTML.includes('milk')")
+    await enter_text(tab, "#finder-text", "")
+    await type_into(tab, "#finder-key", "")
 
 
 async def a_pending_alarm_is_shown_beside_other_failures(tab: Tab, live: LiveCluster) -> None:
@@ -151,7 +183,7 @@ async def errors_end_with_an_outage_and_drafts_and_pending_alarms_survive_it(tab
     live.start_all()
     await live.healthy()
     await tab.until("!document.querySelector('#spaces :is(.complaint, .gap), .told .complaint')")
-    assert await tab.run(element(f"{SEND} [name=channel]") + ".value") == "arm"
+    assert await tab.run(query(f"{SEND} [name=channel]") + ".value") == "arm"
     told = await shows(tab, ".pending", "alarm ring")
     assert "moot --context olga.toml doc failures shop --repeat" in told
 
@@ -166,6 +198,8 @@ async def an_owner_reaches_the_space_without_the_status(tab: Tab, url: str) -> N
     await shows(tab, ".space", "2 pending commands")
     await click(tab, "nav [data-view=documents]")
     await shows(tab, "#found-note", "Enter the name of a space")
+    await enter_text(tab, "#finder-space", "other")
+    await shows(tab, "#found-note .complaint", "other")
 
 
 async def test_the_dashboard_of_a_secure_cluster_says_what_is_true_on_a_phone(tmp_path: Path) -> None:
@@ -179,13 +213,15 @@ async def test_the_dashboard_of_a_secure_cluster_says_what_is_true_on_a_phone(tm
             dashboard_of(live, tmp_path, "olga", admin_pb2.ROLE_OPERATOR) as url,
             browsing(url.partition("#")[0], tmp_path, ready="document.body") as tab,
         ):
-            await tab.call("Emulation.setDeviceMetricsOverride", width=390, height=844, deviceScaleFactor=1, mobile=False)
+            await resize(tab, PHONE)
             await a_pasted_key_connects(tab, url)
             await a_refused_drain_shows_the_error_until_its_cause_is_gone(tab, live)
             await a_double_click_sends_once_to_the_exact_key(tab, live)
+            await a_document_is_found_explained_and_reverted(tab, live, "olga")
             await a_pending_alarm_is_shown_beside_other_failures(tab, live)
             await errors_end_with_an_outage_and_drafts_and_pending_alarms_survive_it(tab, live)
             async with dashboard_of(live, tmp_path, "owen", admin_pb2.ROLE_OWNER, space="shop") as owners:
                 await an_owner_reaches_the_space_without_the_status(tab, owners)
+                await a_document_is_found_explained_and_reverted(tab, live, "owen")
             await shows(tab, "#lost", "moot --context owen.toml dashboard")
             assert tab.complaints == []

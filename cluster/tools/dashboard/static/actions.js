@@ -12,7 +12,8 @@ const HEADINGS = {
   unknown: "Outcome unknown",
   operator: "Failed",
 };
-const NOT_STARTED = ["INVALID_REQUEST", "INVALID_NAME", "PERMISSION_DENIED", "UNAUTHENTICATED"];
+const INVALID = ["INVALID_REQUEST", "INVALID_NAME"];
+const NOT_STARTED = [...INVALID, "PERMISSION_DENIED", "UNAUTHENTICATED"];
 
 async function run(action, fields) {
   try {
@@ -53,7 +54,8 @@ export function form(action, does, fixed, inputs) {
   async function preview() {
     const mine = ++previews;
     const shown = element.checkValidity() ? await order("line", action, fields()).catch((error) => error) : {};
-    if (mine === previews) put(line, shown, () => (shown.line ? copied(shown.line) : shown.message));
+    const problem = INVALID.includes(shown.reason) ? shown.message : null; // any other error would outlast its cause
+    if (mine === previews) put(line, shown, () => (shown.line ? copied(shown.line) : problem));
   }
 
   element.addEventListener("input", () => {

@@ -172,8 +172,8 @@ async function refreshList() {
   if (!(await listSpaces())) return;
   const space = field("space");
   if (wantedSpace && (!space.options || [...space.options].some((each) => each.value === wantedSpace))) space.value = wantedSpace;
+  const isTyping = !wantedSpace && !space.options && space === document.activeElement;
   wantedSpace = "";
-  const isTyping = !space.options && space === document.activeElement;
   if (search && (search.space === space.value || isTyping)) await search.load();
   else if (!isTyping) beginSearch();
 }
