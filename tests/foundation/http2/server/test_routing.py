@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import random
 from collections.abc import Iterable
 from unittest.mock import Mock
@@ -123,3 +124,19 @@ def test_a_call_with_invalid_metadata_leaves_no_cycle() -> None:
     gc.collect()
     client.protocol.data_received(request)
     assert not any(isinstance(member, CallFailed) for cycle in dead_cycles() for member in cycle)
+
+
+async def test_a_call_that_is_reset_before_its_handler_starts_leaves_no_coroutine_or_timer() -> None:
+    client = Client()
+    loop = client.protocol.loop
+    loop.create_task = asyncio.create_task
+    client.protocol.data_received(client.request([("grpc-timeout", "60S")], frame_message(b"")))
+    ((_, call),) = client.batches[0]
+    handler = asyncio.sleep(0)
+    call.go_on(handler)
+
+    client.protocol.data_received(frame(frames.RST_STREAM, 0, 1, bytes(4)))
+    await asyncio.wait([call._task])
+
+    assert inspect.getcoroutinestate(handler) == inspect.CORO_CLOSED
+    loop.call_at.return_value.cancel.assert_called_once()
