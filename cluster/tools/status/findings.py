@@ -58,6 +58,7 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
     data = model.data
     found = [
         *outages(model),
+        *_stale_addresses(model),
         *_vitals(model),
         *_redundancy(model),
         *_labels(model),
@@ -79,6 +80,14 @@ def findings(model: ClusterModel, now_ms: int) -> list[Finding]:
 
     order = ("error", "warning", "note")
     return sorted(found, key=lambda each: order.index(each["severity"]))
+
+
+def _stale_addresses(model: ClusterModel) -> Iterator[Finding]:
+    """Yield the given addresses that are silent and belong to no member. They say nothing about the cluster's health."""
+    members = {row["gateway_address"] for row in model.nodes.values()}
+    for address in sorted(set(model.data["unreachable"]) - members):
+        text = f"{address} does not answer, and no member has that address"
+        yield finding("warning", "address", text, "compare your addresses with: moot nodes")
 
 
 # -- shards ----------------------------------------------------------------------------------------------------------

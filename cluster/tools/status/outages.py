@@ -74,8 +74,6 @@ def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
             continue
         for node, found in explained.items():
             yield found or _error("node", _absence(model.nodes[node]), remedies.for_down_nodes(model, [node]))
-    for address in sorted(set(model.data["unreachable"]) - {row["gateway_address"] for row in model.nodes.values()}):
-        yield _error("node", f"{address} does not answer", "check the address against moot nodes")
 
 
 def _report_lost_domain(model: ClusterModel, domain: str, nodes: Sequence[NodeId]) -> Finding:

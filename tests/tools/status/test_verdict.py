@@ -214,3 +214,10 @@ def test_an_index_build_is_no_fault_but_delays_a_rolling_restart():
     assert (during["summary"], during["tolerance"]) == (before["summary"], before["tolerance"])
     (note,) = [each for each in during["findings"] if each not in before["findings"]]
     assert (note["severity"], note["text"]) == ("note", "n2 is building the indexes of shard 1: 700 documents so far")
+
+
+def test_the_address_of_a_decommissioned_node_does_not_degrade_the_cluster():
+    status = status_of(("", "", ""), unreachable=["gone:4"])
+    (found,) = status["findings"]
+    assert (status["state"], found["severity"]) == (status_of(("", "", ""))["state"], "warning")
+    assert status["state"] != "degraded"
