@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from cluster.errors import ClusterError, IdentityFenced
+from cluster.errors import ClusterError, IdentityFenced, NodeRemoved
 from cluster.foundation.config import load
 from cluster.ids import NodeId
 from cluster.node.code_analysis import CodeAnalysis
@@ -18,7 +18,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.membership import map_check
 from cluster.node.membership.data_directory import check_not_fenced
 from cluster.node.monitoring.handler_failures import HandlerFailures
-from cluster.node.node import Node
+from cluster.node.node import Node, log_fatal
 from cluster.node.router.node import RouterNode
 from cluster.node.router_failures import FailureRelay
 from cluster.node.telemetry.tracing import Tracing
@@ -227,3 +227,9 @@ async def test_a_router_ends_with_the_first_error_of_its_background_tasks(router
         router._fail(ValueError("a consequence"))
         with pytest.raises(KeyError, match="a bug"):
             await wait_for_end(router)
+
+
+@pytest.mark.parametrize(("error", "level"), [(NodeRemoved, "WARNING"), (IdentityFenced, "CRITICAL")])
+def test_a_removal_is_not_logged_as_a_fault(caplog, error, level):
+    log_fatal(NodeId("n1"), error("it has ended", node="n1"))
+    assert [record.levelname for record in caplog.records] == [level]
