@@ -118,6 +118,9 @@ def up(
     With --secure, all commands work unchanged, because they read the secrets from the cluster's directory. Applications use the
     context file in that directory. With --routers, that file lists the routers instead of the nodes.
 
+    The nodes ignore MOOT_* variables. For an archive or another setting, edit each node's moot.toml in that directory, and
+    restart the cluster.
+
     Exit codes: 0 the cluster became healthy. 1 it did not become healthy in time. 2 the existing cluster has other regions or
     ports, or is not secure. 3 another program uses one of the cluster's ports; nothing was started. 4 the cluster cannot shrink
     that far, or a part of it is cut off.
