@@ -94,5 +94,13 @@ def one(request: Request, name: str) -> str:
     return values[0]
 
 
+def one_number(request: Request, name: str) -> int:
+    """Like `one`, for a natural number."""
+    text = one(request, name)
+    if not text.isascii() or not text.isdigit() or len(text) > 9:
+        raise InvalidRequest(f"{name} must be a number, not {text!r}")
+    return int(text)
+
+
 def event(name: str, data: Any) -> bytes:
     return f"event: {name}\ndata: {json.dumps(data)}\n\n".encode()

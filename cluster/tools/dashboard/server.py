@@ -57,7 +57,7 @@ from cluster.tools.rpc.next_steps import next_step
 from cluster.tools.rpc.rows import Row, rows_of
 from cluster.tools.status.load import added_up
 from cluster.tools.status.status import Processes
-from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one
+from cluster.tools.web_pages import PAGE_RULES, PageServer, event, handle_http_error, handle_internal_error, one, one_number
 
 MODULES: Final = (
     *("dashboard", "cluster", "busy", "charts", "scale", "spaces", "parts", "actions"),
@@ -243,7 +243,7 @@ class DashboardServer:
         if not status.get("reachable"):
             raise InvalidRequest("no node has reported the cluster's status yet")
         listed = await ask_one(await self._readings.find_gateway(), "ListShards")
-        return JSONResponse(shards_page(listed, status, one(request, "find").strip(), _number(request, "limit")))
+        return JSONResponse(shards_page(listed, status, one(request, "find").strip(), one_number(request, "limit")))
 
     async def _spaces(self, request: Request) -> Response:
         routes = await gateways(self._routes())
@@ -254,7 +254,7 @@ class DashboardServer:
         spaces = request.query_params.getlist("space")
         for space in spaces:
             check_space(space)
-        limit = _number(request, "limit")
+        limit = one_number(request, "limit")
         routes = await gateways(self._routes())
         rows = await asyncio.gather(*(space_failures(routes, space, limit) for space in spaces))
         for space, row in zip(spaces, rows, strict=True):
@@ -288,7 +288,7 @@ class DashboardServer:
         return Response(found, media_type="application/json")
 
     async def _why(self, request: Request) -> Response:
-        return JSONResponse(await self._pasts.why(_target(request), one(request, "path"), _number(request, "count")))
+        return JSONResponse(await self._pasts.why(_target(request), one(request, "path"), one_number(request, "count")))
 
     # -- changes -----------------------------------------------------------------------------------------------------
 
@@ -325,15 +325,8 @@ def _target(request: Request) -> DocumentId:
     return DocumentId.parse(one(request, "name"))
 
 
-def _number(request: Request, name: str) -> int:
-    text = one(request, name)
-    if not text.isascii() or not text.isdigit() or len(text) > 9:
-        raise InvalidRequest(f"{name} must be a number, not {text!r}")
-    return int(text)
-
-
 def _number_or_none(request: Request, name: str) -> int | None:
-    return _number(request, name) if one(request, name) else None
+    return one_number(request, name) if one(request, name) else None
 
 
 async def _file(request: Request) -> Response:

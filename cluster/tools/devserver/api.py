@@ -52,7 +52,7 @@ from cluster.ids import DocumentId
 from cluster.tools.devserver import history
 from cluster.tools.devserver.development_node import DevelopmentNode
 from cluster.tools.devserver.viewer import Viewer, error_body
-from cluster.tools.web_pages import event, one
+from cluster.tools.web_pages import event, one, one_number
 
 TICK_MS: Final = 50
 ANSWER_TIMEOUT_MS: Final = 10_000
@@ -221,17 +221,17 @@ class DevelopmentApi:
         return self._node.document(request.query_params.get("space", ""), one(request, "key"))
 
     async def _log(self, request: Request) -> Response:
-        last = _number(request, "last") if "last" in request.query_params else 0
+        last = one_number(request, "last") if "last" in request.query_params else 0
         try:
             return JSONResponse({"commands": history.log(self._node, self._document(request), last)})
         except UnknownDocument:
             return JSONResponse({"commands": []})
 
     async def _payload(self, request: Request) -> Response:
-        return JSONResponse({"payload": history.payload(self._node, self._document(request), _number(request, "step"))})
+        return JSONResponse({"payload": history.payload(self._node, self._document(request), one_number(request, "step"))})
 
     async def _past(self, request: Request) -> Response:
-        step = _number(request, "step")
+        step = one_number(request, "step")
         given = request.query_params.get("arguments")
         arguments = None
         if given is not None:
@@ -328,11 +328,3 @@ def _principals(request: Request) -> list[str]:
     if not 1 <= len(whos) <= PRINCIPALS_MAX:
         raise InvalidRequest(f"the query parameter 'as' must be given 1 to {PRINCIPALS_MAX} times")
     return whos
-
-
-def _number(request: Request, name: str) -> int:
-    """Return a numeric query parameter. Raises InvalidRequest."""
-    text = one(request, name)
-    if not text.isascii() or not text.isdigit() or len(text) > 9:
-        raise InvalidRequest(f"{name} must be a number, not {text!r}")
-    return int(text)
