@@ -13,6 +13,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from types import FrameType
 
 from cluster.foundation.import_alias import PACKAGE
@@ -72,7 +73,9 @@ class SlowTurnProfiler:
         """Sample the loop's stack if the current turn is already slow. Called from another thread."""
         began_ms = self._began_ms
         if began_ms is not None and now_ms - began_ms >= LONG_TURN_MS / 4:
-            self._seen[doing(sys._current_frames().get(self._loop_thread))] += 1
+            # The loop's objects may be half built. Losing a sample is harmless, but the calling thread also resends heartbeats.
+            with suppress(Exception):
+                self._seen[doing(sys._current_frames().get(self._loop_thread))] += 1
 
 
 def doing(frame: FrameType | None) -> str:

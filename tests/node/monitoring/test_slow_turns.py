@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 import threading
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.foundation.session.operations import Kind
 from cluster.node.monitoring.slow_turns import SlowTurnProfiler, doing
 from cluster.node.watchdogs.runaway_guard import RunawayGuard
+from cluster.shard.model.document import LiveDocument
 from tests.node.core.world import World
 
 
@@ -58,3 +60,18 @@ def test_short_turns_are_neither_logged_nor_inspected(caplog: pytest.LogCaptureF
     look_from_another_thread(turns, 10_000)
     assert not turns._seen
     assert not caplog.messages
+
+
+def test_a_document_under_construction_does_not_fail_the_thread_that_samples_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That thread also resends heartbeats, and ends at its first exception."""
+    constructor = SimpleNamespace(
+        f_globals={"__name__": LiveDocument.__module__},
+        f_code=LiveDocument.__init__.__code__,
+        f_locals={"self": LiveDocument.__new__(LiveDocument)},
+        f_back=None,
+    )
+    monkeypatch.setattr(sys, "_current_frames", lambda: {threading.get_ident(): constructor})
+    turns = SlowTurnProfiler()
+    turns.begin(0)
+    turns.look(200)
+    assert not turns._seen
