@@ -120,7 +120,7 @@ class Cache(dict):
     def __init__(self, interval):
         self.interval, self.generation, self.written_through, self.newest_saved = interval, 0, 0, 0
         self.wanted, self.offloading, self.held, self.parked, self.busy = {}, {}, {}, {}, {}
-        self.doubts, self.purged = SimpleNamespace(documents={}), SimpleNamespace(through=0, changed=0, erased={})
+        self.doubts, self.purged = SimpleNamespace(documents={}), SimpleNamespace(through=0, changed=0, erased={}, floors={})
         self.oldest_missed = float("inf")
 
     def owns(self, space, key):
