@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.cli.project.npm import npm_in
-from tests.cli.project.pages import click
 from tests.cli.terminal import called
 from tests.tools.devserver.browser import Tab
+from tests.tools.devserver.gestures import click
 
 EDITOR = "document.querySelector('.tiptap').editor"
 LINES = f"{EDITOR}.getText({{ blockSeparator: '|' }})"

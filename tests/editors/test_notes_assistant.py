@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.cli.project.npm import vite_in
-from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, use_phone
 from tests.documents.typescript.project import needs_node
 from tests.editors.mock_model import ModelCall, model_variables
 from tests.editors.notes_page import (
@@ -27,6 +26,7 @@ from tests.editors.notes_page import (
     type_question,
 )
 from tests.tools.devserver.browser import CHROMIUM, TIMEOUT_S, Tab, browsing
+from tests.tools.devserver.gestures import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, PHONE, click, resize
 
 pytestmark = [pytest.mark.extended, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
 
@@ -187,7 +187,7 @@ async def ask_at_once(model: Model, ann: Tab, ben: Tab) -> None:
 
 
 async def ask_at_length_on_a_phone(model: Model, tab: Tab) -> None:
-    await use_phone(tab)
+    await resize(tab, PHONE)
     await tab.until(f"(scrollTo(0, 1e9), {is_reachable('aside .primary')})")
     await ask(tab, "word " * 110_000)
     await tab.until(f"{PROBLEM}.includes('too long') && {QUESTION}.value.length === 550_000")

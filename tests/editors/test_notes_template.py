@@ -16,7 +16,7 @@ import pytest
 from cluster.tools.local.local_cluster import LocalCluster
 from cluster.tools.local.routers import wait_for_router
 from tests.cli.project.npm import vite_in
-from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, set_offline, use_phone, wait_for_page
+from tests.cli.project.pages import wait_for_page
 from tests.cli.terminal import called, environment, moot, until
 from tests.documents.typescript.project import needs_node
 from tests.editors.mock_model import ModelCall, model_variables
@@ -40,6 +40,7 @@ from tests.editors.notes_page import (
     type_title,
 )
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.gestures import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, PHONE, click, resize, set_offline
 
 pytestmark = [pytest.mark.extended, needs_node, pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")]
 
@@ -316,7 +317,7 @@ async def list_many_notes_on_a_phone(tab: Tab) -> None:
       const create = (_, key) => client.document(`my_notes/${key}`).create({ links: { editor: "e", reader: "r" } });
       return Promise.all(Array.from({ length: 108 }, create));
     })""")
-    await use_phone(tab)
+    await resize(tab, PHONE)
     assert await tab.run("document.querySelector('.tiptap').getBoundingClientRect().top < innerHeight")
     await type_title(tab, "W" * 100)
     await tab.until(f"{TITLE}.scrollHeight <= {TITLE}.clientHeight + 5 && {FITS_THE_SCREEN}")

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.project.pages import click
 from tests.cli.terminal import until
 from tests.documents.typescript.project import needs_node
 from tests.manual.pages import ROOT, blocks
 from tests.prerequisites import skip_outside_ci
 from tests.smoke.shell import DEFAULT_ADDRESS, TEST_TIMEOUT_S, TIMEOUT_S, Shell, WheelShell
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.gestures import click
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(TEST_TIMEOUT_S), needs_node]
 

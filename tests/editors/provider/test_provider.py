@@ -14,13 +14,13 @@ from cluster.documents.typescript.building import build
 from cluster.simulate import load
 from cluster.tools.projects.npm_package import NAME, write_package
 from cluster.yjs import read_text
-from tests.cli.project.pages import ASKS_BEFORE_CLOSING
 from tests.documents.typescript.project import needs_node
 from tests.end_to_end.clusters import kept_running, run_moot
 from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
 from tests.seeds import extended
 from tests.tools.devserver.browser import CHROMIUM, browsing
+from tests.tools.devserver.gestures import ASKS_BEFORE_CLOSING
 from tests.yjs import base_scenarios
 from tests.yjs.base_scenarios import LONG_SCENARIO, SCENARIOS, check
 

@@ -10,6 +10,8 @@ from tests.tools.devserver.browser import Tab
 
 PHONE = (390, 664)
 DESKTOP = (1280, 800)
+FITS_THE_SCREEN = "document.documentElement.scrollWidth <= innerWidth"
+ASKS_BEFORE_CLOSING = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
 
 
 def query(selector: str) -> str:
@@ -50,6 +52,11 @@ async def tap(tab: Tab, element: str, count: int = 1) -> None:
     await mouse(tab, await point_at(tab, element), count=count)
 
 
+async def click(tab: Tab, label: str) -> None:
+    """Wait for an enabled button, and activate it as the keyboard does, wherever it is."""
+    await tab.until(f"({button(label)}.click(), true)")
+
+
 async def enter_text(tab: Tab, selector: str, text: str) -> None:
     """Paste text over the content of an input, and press Enter."""
     await tab.until(f"({query(selector)}.focus(), {query(selector)}.select(), true)")
@@ -71,18 +78,25 @@ async def is_on_screen(tab: Tab, element: str) -> bool:
 
 
 async def scrolls_sideways(tab: Tab) -> bool:
-    return bool(await tab.run("document.documentElement.scrollWidth > innerWidth"))
+    return not await tab.run(FITS_THE_SCREEN)
+
+
+async def set_offline(tab: Tab, is_offline: bool) -> None:
+    """Cut or restore the network of one tab. The emulation spares open WebSockets, so they close at their next use."""
+    await tab.run("""{
+      const send = (window.realSend ??= WebSocket.prototype.send);
+      WebSocket.prototype.send = function (data) { navigator.onLine ? send.call(this, data) : this.close(4001); };
+    }""")
+    unlimited = {"latency": 0, "downloadThroughput": -1, "uploadThroughput": -1}
+    await tab.call("Network.enable")
+    await tab.call("Network.emulateNetworkConditions", offline=is_offline, **unlimited)
+    await tab.until("!navigator.onLine" if is_offline else "navigator.onLine")
 
 
 @asynccontextmanager
 async def offline(tab: Tab) -> AsyncIterator[None]:
-    """Cut the network of one tab. The browser's emulation spares open WebSockets, so they close at their next use."""
-    unlimited = {"latency": 0, "downloadThroughput": -1, "uploadThroughput": -1}
-    await tab.run("window.realSend = WebSocket.prototype.send; WebSocket.prototype.send = function () { this.close(4001); }")
-    await tab.call("Network.enable")
-    await tab.call("Network.emulateNetworkConditions", offline=True, **unlimited)
+    await set_offline(tab, True)
     try:
         yield
     finally:
-        await tab.run("WebSocket.prototype.send = realSend")
-        await tab.call("Network.emulateNetworkConditions", offline=False, **unlimited)
+        await set_offline(tab, False)

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from cluster.tools.projects.scaffold import Template, project_files
-from tests.cli.project.pages import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, click, set_offline, use_phone
 from tests.foreign import packages
 from tests.project.code_blocks import ROOT, blocks
 from tests.tools.devserver.browser import CHROMIUM, Tab, browsing
+from tests.tools.devserver.gestures import ASKS_BEFORE_CLOSING, FITS_THE_SCREEN, PHONE, click, resize, set_offline
 from tests.tools.devserver.live_pages import COUNT, NOTES, address, clicks
 from tests.tools.devserver.serving import Page, serving
 
@@ -225,7 +225,7 @@ async def test_the_web_template_keeps_an_item_until_the_document_has_it(tmp_path
         await set_offline(ann, False)
         await ann.until(f"{STATUS} === 'Saved' && box.value === '' && {items}")
 
-        await use_phone(ann)
+        await resize(ann, PHONE)
         assert await ann.run(f"[{items}, {FITS_THE_SCREEN}, {ASKS_BEFORE_CLOSING}]") == ["t" * 300, True, False]
         assert ann.complaints == []
 
