@@ -44,7 +44,8 @@ def admits(metadata: ClusterMetadata, operation: Operation) -> bool:
 
 def closed_error(metadata: ClusterMetadata) -> Unavailable:
     """Return the error for an operation that `admits` has rejected."""
-    until = "an operator has run `moot backup release`" if metadata.held_alarms.unreleased else "its overdue alarms have run"
+    # Without `moot`, or the CLI would add the options of the rejected user to the operator's command.
+    until = "an operator has run `backup release`" if metadata.held_alarms.unreleased else "its overdue alarms have run"
     return Unavailable(f"this cluster was restored, and serves users once {until}", retry_after_ms=RETRY_MS)
 
 

@@ -4,12 +4,14 @@ import random
 
 import pytest
 
+from cluster.cli.selection import selecting, with_selection
+from cluster.cli.target_options import Target
 from cluster.documents.deploy import bundle
 from cluster.foundation.access import Access, Grant, NodeAccess, Role
 from cluster.foundation.session.operations import Kind, Operation
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
-from cluster.node.core.reopening import admits
+from cluster.node.core.reopening import admits, closed_error
 from cluster.shard.map.hashing import EVERYTHING, key_hash
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, HeldAlarms
 from cluster.shard.system.held_alarms import Reopen, reopen
@@ -115,3 +117,9 @@ def test_an_ask_that_depends_on_a_gate_waits_for_the_overdue_alarms():
     after.run_until(lambda: is_open(after))
     assert Worker(after, client, "bob").take(1) == [("a", "?", 1)]
     assert answer(client, "a", asks["bob"], "7", "bob").failure is None
+
+
+def test_a_rejected_user_is_not_told_to_release_the_cluster_with_their_own_context():
+    message = closed_error(ClusterMetadata(held_alarms=EVERYTHING_HELD)).message
+    with selecting(Target(context="device.toml")):
+        assert with_selection(message).endswith("an operator has run `backup release`")
