@@ -48,8 +48,8 @@ class Report(Document, on_missing="create"):
     computed: list[int] = field.public()
 
     @on.message
-    def compute(self, ctx: Command, number: int) -> None:
-        for _ in range(100_000):
+    def compute(self, ctx: Command, number: int, rounds: int = 100_000) -> None:
+        for _ in range(rounds):
             self.rounds += 1
         self.computed.append(number)
 """

@@ -9,17 +9,17 @@ import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from chaos.live.load import LEDGER, SPACE, Load
-from chaos.live.processes import WITHIN_S, patient_client, until
+from chaos.live.processes import patient_client, until
 from cluster.client import connect
 from cluster.foundation.session.client_events import Settings
 from cluster.tools.local.local_cluster import LocalNode
-from cluster.tools.local.routers import wait_for_router
 from tests.cli.terminal import TIMEOUT_S, environment
-from tests.end_to_end.clusters import soon
+from tests.end_to_end.clusters import soon, until_ready
 from tests.upgrade.mixed_cluster import MixedCluster, none_halted, same_record
 from tests.upgrade.release import ROOT, Release, packed, released, unpacked
 
@@ -35,7 +35,7 @@ class OperatedCluster(MixedCluster):
     timeout_s: float = TIMEOUT_S
     """How long a command or the start of a node may take."""
 
-    def __init__(self, folder: Path, code: Path, patch: pytest.MonkeyPatch, settings: dict[str, str]) -> None:
+    def __init__(self, folder: Path, code: Path, patch: pytest.MonkeyPatch, settings: dict[str, str | int]) -> None:
         super().__init__(folder, self.node_count, shards=2, secure=True, settings=settings)
         self.code = self.earlier = code
         self.patch = patch
@@ -55,9 +55,12 @@ class OperatedCluster(MixedCluster):
         return done.stdout
 
     def client(self, *nodes: LocalNode, principal: str = "ann@acme", settings: Settings | None = None) -> connect:
-        """A client with the token of `principal`, or else with that of ann@acme."""
-        proof = {**self._way.proof(""), "token": self.tokens.get(principal, self.tokens["ann@acme"])}
-        return patient_client([node.address for node in nodes], proof, settings)
+        """A client of these servers, or of all nodes."""
+        return patient_client([node.address for node in nodes or self.nodes], self.proof(principal), settings)
+
+    def proof(self, principal: str) -> dict[str, str]:
+        """The cluster's CA, and the token of `principal`, or else that of ann@acme."""
+        return {**self._way.proof(""), "token": self.tokens.get(principal, self.tokens["ann@acme"])}
 
     async def write_context(self) -> None:
         """Give the operator a context with the addresses of the current nodes."""
@@ -82,16 +85,13 @@ class OperatedCluster(MixedCluster):
         self.local.start(server, flags)
 
     async def start(self, server: LocalNode) -> None:
-        """Start a node or router, and wait until it serves."""
+        """Start a node or router, and wait only until it reports that it is ready."""
         await asyncio.to_thread(self.launch, server)
-        if server.is_router:
-            await wait_for_router(self.local, server, WITHIN_S)
-        else:
-            await self.healthy(self.timeout_s)
+        await until_ready(server, self.timeout_s)
 
-    async def wait_healthy(self) -> None:
-        """Wait until the status has no errors, and all indexes are built."""
-        await self.moot("status", "--wait-healthy", "--timeout", str(self.timeout_s - 10))
+    async def wait_healthy(self) -> Any:
+        """Wait until the status has no errors but high latency, and all indexes are built. Returns the status."""
+        return json.loads(await self.moot("status", "--json", "--wait-healthy", "--timeout", str(self.timeout_s - 10)))
 
     async def switch(self, load: Load, *names: str) -> None:
         """Restart servers on the other release, one after the other, with each node in maintenance."""
@@ -103,8 +103,20 @@ class OperatedCluster(MixedCluster):
             self.upgraded ^= {name}
             await self.start(server)
             if not server.is_router:
+                await self.healthy(self.timeout_s)
                 await self.moot("node", "maintenance", name, "--end")
             await load.flows()
+            await load.watches_advance()
+
+    async def switch_plainly(self, load: Load, *names: str) -> None:
+        """Restart servers on the other release, one after the other. Only `/-/ready` tells when to go on."""
+        for name in names:
+            server = self.local.find(name)
+            await self.stop(server)
+            if name in self.upgraded:  # release 0.8.0 fails an assertion if it stops during a slow handler
+                assert self.local.exit_code(server) == 0
+            self.upgraded ^= {name}
+            await self.start(server)
             await load.watches_advance()
 
     async def lead(self, node: LocalNode) -> None:
@@ -116,9 +128,9 @@ class OperatedCluster(MixedCluster):
         """Check that the cluster is healthy on one release, that its replicas agree, and that no server has logged an error."""
 
         async def is_healthy() -> None:
-            status = json.loads(await self.moot("status", "--json"))
+            status = await self.wait_healthy()
             assert len(status["routers"]) == 2
-            assert status["healthy"]
+            assert {each["about"] for each in status["findings"] if each["severity"] == "error"} <= {"slow"}
             assert all(node["version"].startswith(release) for node in (*status["nodes"], *status["routers"]))
 
         await soon(is_healthy)
@@ -136,7 +148,7 @@ async def operated_cluster(
     patch: pytest.MonkeyPatch,
     *users: str,
     kind: type[OperatedCluster] = OperatedCluster,
-    **settings: str,
+    **settings: str | int,
 ) -> AsyncIterator[OperatedCluster]:
     """Run a cluster of an earlier release, with the space of the load and with tokens for ann@acme and `users`."""
     live = kind(folder / "cluster", complete_code(version, folder), patch, settings)

@@ -15,6 +15,7 @@ from tests.upgrade.record import WITHOUT_FLOWS, samples_of
 
 OWNER = "ann@acme"
 APPROVER = "bob@acme"
+AUDITOR = "auditor@acme"
 SECRET = "s3cr3t"
 FIRST_WITH_PINS = "0.5.0"
 
@@ -99,6 +100,11 @@ _HOOK = """
 """
 
 
+def pin_of(release):
+    """The first line of code that asks for the rules of a release."""
+    return f'# moot: edition = "{release.removesuffix(".0")}"\n'
+
+
 async def must(live, *arguments):
     """Run a command of the current CLI that must succeed, and return all that it prints."""
     done = await moot_prints(live, *map(str, arguments))
@@ -119,7 +125,8 @@ async def timeline(live, space):
 
 
 async def check_replay(live, document):
-    verdict = (await run_moot(live, "doc", "replay", document)).json
+    credentials = ("--node-data", str(live.local.data_path(live.nodes[0]))) if live.local.secure else ()
+    verdict = (await run_moot(live, "doc", "replay", document, *credentials)).json
     assert (verdict.get("equal"), verdict.get("chain"), verdict.get("failures")) == (True, "verified", []), verdict
 
 
@@ -146,19 +153,23 @@ class Payouts:
 
     plain: two versions without a pin. The second has an upgrade hook. In `lenient`, a banned user has answered.
     pinned: the same with the release's pin, if it has pins.
+    older: the same with `older_pin`, if that is given.
     reverted: a second version that was rolled back.
     """
 
-    def __init__(self, release):
-        self.release = release
+    def __init__(self, release, older_pin=""):
         self.has_flows = release not in WITHOUT_FLOWS
         self.is_restampable = samples_of(release)["versions"]["bundle"] >= PORTABILITY
         self.first = _FIRST + _FLOW * self.has_flows
         self.second = self.first.replace("version=1", "version=2") + _FIELD + _HOOK
         self.sources = {"plain": self.second, "reverted": self.first}
         """The latest source of each space, without its pin."""
+        self._pins = {}
         if release >= FIRST_WITH_PINS:
-            self.sources["pinned"] = self.second
+            self._pins["pinned"] = pin_of(release)
+        if older_pin:
+            self._pins["older"] = pin_of(older_pin)
+        self.sources |= dict.fromkeys(self._pins, self.second)
         self._asks = {}
 
     async def write(self, live):
@@ -169,7 +180,7 @@ class Payouts:
         await answer_though_banned(live, "plain", "lenient")
 
     async def _write_space(self, live, client, space):
-        pin = f'# moot: edition = "{self.release.removesuffix(".0")}"' if space == "pinned" else ""
+        pin = self._pins.get(space, "")
         await deploy_text(client, space, pin + self.first)
         for key in ("idle", "busy"):
             await client.create(space, key)
@@ -212,7 +223,7 @@ class Payouts:
 
             expected = ["approved"]
             if self.has_flows:
-                async with live.client(principal="auditor@acme") as auditor:
+                async with live.client(principal=AUDITOR) as auditor:
                     async for ask in auditor.asks(space):
                         assert await ask.answer("correct")
                         break

@@ -8,7 +8,6 @@ from random import Random
 
 from chaos.live.authored.network import Network
 from chaos.plans.topology import Topology
-from tests.end_to_end.clusters import until_ready
 from tests.upgrade.operated_cluster import OperatedCluster
 
 TOPOLOGY = Topology.parse("30,70,140")
@@ -45,12 +44,10 @@ class RegionalCluster(OperatedCluster):
             self.launch(node)
 
     async def start(self, server):
-        """Start a node or router, and wait only until it reports that it is ready."""
         if server.node_id not in self.flags:
             self.flags[server.node_id] = await self.network.admit(server)
         await self.network.open(server.node_id)
-        await asyncio.to_thread(self.launch, server)
-        await until_ready(server, self.timeout_s)
+        await super().start(server)
 
     async def add(self):
         """Add a node that runs the current release."""

@@ -63,14 +63,14 @@ class SearchedNotes:
             assert found == [number for number, each in self.colors.items() if each == color]
 
 
-def is_indexed(store, word):
+def is_indexed(store, word, families=Family):
     with closing(RocksEngine.open(store)) as engine:
-        return bool(keys_with(engine, word))
+        return bool(keys_with(engine, word, families))
 
 
-def keys_with(engine, word):
-    """The keys, of any column family, whose name or value has a word."""
-    pairs = (pair for family in Family for pair in engine.scan(family, b"", b"\xff" * 16))
+def keys_with(engine, word, families=Family):
+    """The keys, of these column families, whose name or value has a word."""
+    pairs = (pair for family in families for pair in engine.scan(family, b"", b"\xff" * 16))
     return [key for key, value in pairs if word.encode() in key + value]
 
 

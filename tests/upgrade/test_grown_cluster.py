@@ -107,10 +107,5 @@ async def lose_region(live, load, data):
 
 
 async def switch_all(live, load):
-    """Perform a plain rolling restart: no node is in maintenance, and only `/-/ready` tells when to go on."""
-    for server in live.local.servers:
-        await live.stop(server)
-        live.upgraded ^= {server.node_id}
-        await live.start(server)
-        await load.watches_advance()
+    await live.switch_plainly(load, *(server.node_id for server in live.local.servers))
     await live.wait_healthy()

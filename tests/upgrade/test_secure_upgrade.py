@@ -80,6 +80,7 @@ async def check_mixed(live: OperatedCluster, load: Load) -> None:
         await load.flows()
         await load.watches_advance()
         await live.start(leader)
+        await live.healthy()
 
 
 async def check_earlier_router(live: OperatedCluster) -> None:
