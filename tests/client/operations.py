@@ -295,7 +295,7 @@ OPERATIONS = {
 
 OTHER_METHODS = {
     "python": {"acting_as", "admin", "begin_adding", "call", "close", "document", "issue_checked", "send_nowait"},
-    "browser": {"close", "forget", "login", "logout", "now"},
+    "browser": {"close", "forget", "login", "logout", "markUnsaved", "now"},
 }
 """The names of the clients' methods that are not operations of their own."""
 

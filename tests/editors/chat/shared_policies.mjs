@@ -32,7 +32,7 @@ const chat = new Chat({ transport });
 await room.send("say", { id: "1", text: "secret" });
 await transport.stop();
 transport.follow(chat);
-await until(() => chat.messages.length === 1);
+await until(() => chat.messages.length === 2); // the question, and the stopped reply
 
 await team.send("appoint", { role: "reader" });
 await until(() => provider.readOnly);
