@@ -2,7 +2,7 @@
 
 The kernel preserves unsynced writes if only the process dies. The node therefore stores the kernel's boot ID at startup, and
 removes it after the last sync of a clean shutdown. A different boot ID at the next start indicates a power loss. On a system
-without boot IDs, every crash counts as a power loss. So does a failed sync, after which the kernel may drop the unsynced writes.
+without boot IDs, every crash counts as a power loss. So does a failed sync, after which the kernel may drop unsynced writes.
 """
 
 from __future__ import annotations
