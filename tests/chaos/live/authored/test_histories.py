@@ -40,7 +40,10 @@ async def checked(
     for source, name in {simulation.document: document, **{other: other for other in others}}.items():
         histories.follow(name)
         for row in simulation.node.history(source)["commands"]:
-            histories.add(name, row | {"time_ms": row["time_ms"] + skews_ms.get(name.space, 0)})
+            if name.space in skews_ms:
+                row["time_ms"] += skews_ms[name.space]
+                row.pop("chain", None)  # it covers the original time
+            histories.add(name, row)
     await histories.check(math.inf)
     return histories, SharedRunState(histories.subject.test, declaration, findings, histories)
 
