@@ -247,7 +247,8 @@ def as_flow(source: str, seed: int) -> list[object] | str | None:
     running = Running()
 
     def steps(table: Any) -> Any:
-        running.steps = {name: (number, kept) for number, name, _, _, _, kept in table}
+        awaits, _annotations = table
+        running.steps = {name: (number, kept) for number, name, _, _, _, kept in awaits}
         return lambda function: function
 
     def suspend(_: Running, step: str, variables: dict[str, Any]) -> None:
