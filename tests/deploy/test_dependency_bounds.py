@@ -68,7 +68,9 @@ def imports_of_dependencies(installed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("version", "pins"), [(VERSIONS[0], LOWEST_LOCK), (VERSIONS[-1], NEWEST_LOCK)], ids=["lowest", "newest"]
+    ("version", "pins"),
+    [(VERSIONS[0], LOWEST_LOCK), pytest.param(VERSIONS[-1], NEWEST_LOCK, marks=pytest.mark.extended)],
+    ids=["lowest", "newest"],
 )
 def test_a_node_serves_without_warnings(version, pins, installed, tmp_path):
     python = create_environment(tmp_path / "venv", version, pins)
