@@ -37,6 +37,7 @@ async def type_after(tab: Tab, item: int, text: str) -> None:
 
 async def window(tab: Tab, user: str) -> str:
     """Return a screenshot of the editor, as an HTML figure that names its user."""
+    await tab.call("Emulation.setScrollbarsHidden", hidden=True)
     await tab.call("Emulation.setDeviceMetricsOverride", width=WINDOW_WIDTH, height=2000, deviceScaleFactor=1, mobile=False)
     top = await tab.run("document.querySelector('[aria-label=Title]').getBoundingClientRect().top + scrollY")
     clip = {"x": 0, "y": round(top) - 16, "width": WINDOW_WIDTH, "height": WINDOW_HEIGHT, "scale": 2}
