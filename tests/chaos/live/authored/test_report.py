@@ -110,6 +110,7 @@ def test_the_report_shows_the_failure_first() -> None:
 
 def test_a_run_in_which_nothing_happened_does_not_look_like_a_success() -> None:
     assert Outline(page(record(calls=[]))).texts[1:4] == ["!", "Inconclusive", "No message took effect."]
+    assert "Inconclusive" not in Outline(page(record())).texts
 
 
 def test_all_events_share_one_time_axis() -> None:
