@@ -25,6 +25,9 @@ MISREAD = re.compile(r"grpc-(name|stubs): .*")
 """An effect on typed clients. It names fields, but announces no loss."""
 AMBIGUOUS = re.compile("two fields (of Item )?are renamed from")
 """`deploy` also compares new code directly with older code that is still in use, and can find a reused name ambiguous."""
+KEPT = re.compile("documents (may|that) have kept version")
+"""After a rollback over a widened type, `deploy` also compares new code with the withdrawn version."""
+NEEDS_FORCE = re.compile(f"may have converted|cannot revert|{MISREAD.pattern}")
 
 LEFT_BEHIND = "documents that have the withdrawn code stay on it"
 
@@ -183,9 +186,9 @@ class Driver:
             plan = done.out + done.err
             print(f"  {plan.strip()}")
             assert done.code == Exit.REFUSED
-            if AMBIGUOUS.search(plan):
+            if self._rejects_code(plan):
                 return ""
-            flags = "--drop-fields --force" if "may have converted" in plan or MISREAD.search(plan) else "--drop-fields"
+            flags = "--drop-fields --force" if NEEDS_FORCE.search(plan) else "--drop-fields"
             done = await self._node.moot(f"{command} {flags}")
             assert done.code == Exit.DONE, done.err
         self._note_change(version, plan, done.out)
@@ -200,7 +203,7 @@ class Driver:
         if len(self._timeline) > changes:
             assert done.code == Exit.REFUSED, f"`moot {command}` has executed another plan than the confirmed one"
             return ""
-        if done.code == Exit.REFUSED and (AMBIGUOUS.search(done.err) or "the plan has changed" in done.err):
+        if done.code == Exit.REFUSED and (self._rejects_code(done.err) or "the plan has changed" in done.err):
             return ""  # a write in between may have filled a field that the plan did not name
         assert done.code == Exit.DONE
         self._note_change(version, plan, done.out)
@@ -294,7 +297,7 @@ class Driver:
         self._save(self._version)
         print("moot space deploy --check")
         done = await self._node.moot(f"space deploy {SPACE} sheet.py --check --json")
-        assert AMBIGUOUS.search(done.out) or done.json.get("not_compared") == {}, done.out
+        assert self._rejects_code(done.out) or done.json.get("not_compared") == {}, done.out
 
     async def _check_history(self, document: Document) -> None:
         name, state = f"{SPACE}/{document.key}", self._random.choice(document.states)
@@ -307,6 +310,11 @@ class Driver:
     @property
     def _version(self) -> Version:
         return self._timeline[-1]
+
+    def _rejects_code(self, output: str) -> bool:
+        """Whether `deploy` asks for a hook that the author does not write."""
+        has_narrowed = any(before.wide - after.wide for before, after in pairwise(self._timeline))
+        return bool(AMBIGUOUS.search(output) or (has_narrowed and KEPT.search(output)))
 
     def _renames_after(self, version: Version) -> bool:
         """Whether a successor of this version was deployed, and it or this version renames a field."""
