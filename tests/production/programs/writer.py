@@ -4,9 +4,12 @@ import sys
 import time
 import uuid
 
-from moot.sync import connect
+from moot.sync import Settings, connect
 
-with connect(context=sys.argv[1]) as client, open("acknowledged", "a") as acknowledged:
+# A write has to outlast the restore, which takes longer than the default timeout on a busy machine.
+PATIENT = Settings(operation_timeout_ms=600_000)
+
+with connect(context=sys.argv[1], settings=PATIENT) as client, open("acknowledged", "a") as acknowledged:
     while True:
         text = str(uuid.uuid4())
         client.document("notes", "python").send("add", {"text": text})
