@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 import cluster
+from cluster.foundation.text_files import json_of
 
 NAME: Final = "moot-client"
 README: Final = """# moot-client
@@ -44,6 +45,14 @@ def write_package(folder: Path) -> None:
     for name, content in package_files().items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
+
+
+def has_package(folder: Path) -> bool:
+    """Return whether a directory holds the package, in any version."""
+    try:
+        return bool(json_of((folder / "package.json").read_bytes())["name"] == NAME)
+    except (OSError, ValueError, LookupError, TypeError, RecursionError):
+        return False
 
 
 def package_files() -> dict[str, bytes]:

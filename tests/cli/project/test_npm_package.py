@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from cluster.tools.projects.npm_package import package_files
 from tests.cli.terminal import called
 
@@ -22,3 +24,18 @@ def test_a_file_in_place_of_the_directory_is_a_usage_error(tmp_path):
     done = called("npm-package", "client", cwd=tmp_path)
     assert done.code == 2
     assert "cannot write client" in done.err
+
+
+@pytest.mark.parametrize(
+    ("name", "content"), [("package.json", '{"name": "shop"}'), ("package.json", "[]"), ("README.md", "# Shop")]
+)
+def test_the_files_of_another_project_are_replaced_only_with_force(tmp_path, name, content):
+    project = tmp_path / "shop"
+    project.mkdir()
+    (project / name).write_text(content)
+    refused = called("npm-package", "shop", cwd=tmp_path)
+    assert (refused.code, "--force" in refused.err) == (2, True)
+    assert {each.name: each.read_text() for each in project.iterdir()} == {name: content}
+
+    assert called("npm-package", "shop", "--force", cwd=tmp_path).code == 0
+    assert (project / name).read_bytes() == package_files()[name]
