@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -44,13 +45,16 @@ def add(
         ),
     ] = "",
     principal: Annotated[str, typer.Option("--as", help="Principal to use in a plain cluster, as agent@authority.")] = "",
+    force: Annotated[bool, typer.Option("--force", help="Replace a different context with this name.")] = False,
 ) -> None:
-    """Save a cluster connection under a name, replacing any context with that name.
+    """Save a cluster connection under a name.
 
     Usually you pass a context file from an operator with --from. The other options override parts of that file. Without --from,
     they define the whole context. Contexts are stored in ~/.config/moot, readable only by you.
 
-    Exit codes: 0 saved. 2 invalid usage or file.
+    To renew a token, repeat the command with the new file. Any other change to a saved context requires --force.
+
+    Exit codes: 0 saved. 2 invalid usage or file, or a different context has this name.
 
     Example: moot context add prod --from alice.toml
     """
@@ -70,6 +74,11 @@ def add(
     )
     if context.ca and not (context.token or context.token_command):
         raise WrongUsage("a secure cluster requires a token", state="nothing was saved", next_step="--token-command COMMAND")
+
+    if not force and name in saved.names() and not _is_renewal(saved, name, context):
+        raise WrongUsage(
+            f"a different context is already saved as {name}", state="nothing was saved", next_step="replace it with --force"
+        )
 
     saved.save(name, context)
     if_json(_row(name, context, saved.used))
@@ -139,6 +148,18 @@ def remove(name: ContextName) -> None:
     Contexts.of_user(os.environ).remove(name)
     if_json({"removed": name})
     say(f"{name} is deleted")
+
+
+def _is_renewal(saved: Contexts, name: str, context: Context) -> bool:
+    """Return whether a context differs from the saved one at most by another token of the same user."""
+    try:
+        earlier = saved.load(name)
+    except ConfigurationInvalid:
+        return False
+    old = claims_of(earlier.token)
+    new = claims_of(context.token)
+    is_same_user = (old.sub, old.authority) == (new.sub, new.authority)
+    return is_same_user and replace(earlier, token="") == replace(context, token="")
 
 
 def _row(name: str, context: Context, used: str) -> dict[str, Any]:

@@ -176,6 +176,24 @@ def test_an_option_replaces_the_identity_in_a_context_file(tmp_path, in_file, op
     assert (context.principal, context.token) == saved
 
 
+async def test_only_a_renewed_token_replaces_a_context_without_force(tmp_path: Path) -> None:
+    saved = Contexts(tmp_path / ".config" / "moot")
+    add = ("context", "add", "prod", "--from", "olga.toml")
+    async with cluster() as gateway:
+        for ttl_s in (600, 1200):
+            renewed = Context.load(context_file(gateway, tmp_path, ttl_s=ttl_s))
+            assert (await typed(tmp_path, *add)).code == Exit.DONE
+            assert saved.load("prod") == renewed
+
+        assert (await typed(tmp_path, *add, "--address", "127.0.0.1:1")).code == Exit.USAGE
+        other = Context.load(context_file(gateway, tmp_path, "ann@staff"))
+        refused = await typed(tmp_path, *add)
+        assert (refused.code, "--force" in refused.err, saved.load("prod")) == (Exit.USAGE, True, renewed)
+
+        assert (await typed(tmp_path, *add, "--force")).code == Exit.DONE
+        assert saved.load("prod") == other
+
+
 def test_an_unreadable_context_is_listed_beside_the_others(tmp_path):
     saved = Contexts(tmp_path / ".config" / "moot")
     for name in ("bad", "good"):

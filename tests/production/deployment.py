@@ -134,7 +134,7 @@ class Site:
     def _issue_context(self, name: str, line: str) -> None:
         self.nodes.operate(line)
         self.nodes.console.send("alice.toml", self.laptop)
-        self.laptop.run(command(DEPLOYING, "moot context add prod").replace("prod", name))
+        self.laptop.run(command(DEPLOYING, "moot context add prod").replace("prod", name) + " --force")
 
     def _certificate_of(self, machine: Machine) -> str:
         context = ssl.create_default_context(cafile=self.folder / "root.pem")
