@@ -70,7 +70,7 @@ def import_(
     unix_time: Annotated[str, typer.Option("--unix-time", help="Unit of times that are numbers: s or ms.")] = "",
     null: Annotated[str | None, typer.Option("--null", help="Cell that means None in CSV, such as NULL, NA or ''.")] = None,
     quoting: Annotated[str, typer.Option("--quoting", help="Quotation marks in CSV: csv, or none if they are text.")] = "",
-    encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file. Default: UTF-8, else Windows-1252.")] = "",
+    encoding: Annotated[str, typer.Option("--encoding", help="Encoding of the file, unless it is UTF-8 or UTF-16.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Validate the file without changing anything.")] = False,
     who: AsPrincipal = "",
     with_alarms: Annotated[bool, typer.Option("--with-alarms", help="Accept that overdue alarms fire at once.")] = False,
@@ -121,7 +121,7 @@ def import_(
         with named_file("read", file, "nothing changed"):
             source = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
             source = stack.enter_context(rereadable(source))
-        text = stack.enter_context(as_text(source, encoding, report.on_note))
+        text = stack.enter_context(as_text(source, encoding))
         summary = verify(text) if is_export(text) else None
         if summary is not None and options != RowOptions(dry_run=dry_run):
             raise WrongUsage("options for columns and their values do not apply to an export", state="nothing changed")

@@ -3,8 +3,8 @@
 An import converts all values twice. The first pass only collects evidence and doubts, `settle` then decides, and the second
 pass converts by that decision.
 
-Invariant: a value with several readings is never guessed silently. An option selects one, other values of the file prove it,
-or a note names the customary one. Otherwise its row is refused.
+Invariant: a value with several readings is never guessed. An option selects one, or other values of the file prove it.
+Otherwise its row is refused.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ class Convention:
         self._option = option
         self._chosen: str | None = given or None  # None during the first pass, and empty if nothing decides
         self._evidence: dict[str, str] = {}  # for each alternative, the first value that allows no other
-        self._doubts: dict[str, str] = {}  # the first value with several readings, by its customary alternative or ""
+        self._has_doubts = False  # whether a value has several readings
 
-    def choose(self, readings: dict[str, T], sample: str, customary: str = "") -> T:
+    def choose(self, readings: dict[str, T], sample: str) -> T:
         """Return one of a value's valid readings, which are keyed by alternative. `sample` names the value in notes.
 
         Raises ValueError in the second pass if the value remains ambiguous.
@@ -42,7 +42,7 @@ class Convention:
         if not others:
             self._evidence.setdefault(alternative, sample)
         elif any(other != first for _, other in others):
-            self._doubts.setdefault(customary, sample)
+            self._has_doubts = True
             if self._chosen is not None and self._chosen not in readings:
                 options = " or ".join(f"{self._option} {each}" for each in readings)
                 raise ValueError(f"the {self._subject} is ambiguous; use {options}")
@@ -55,11 +55,8 @@ class Convention:
         self._chosen = ""
         if len(self._evidence) == 1:
             ((self._chosen, proof),) = self._evidence.items()
-            if self._doubts.keys() - {self._chosen}:
+            if self._has_doubts:
                 note(f"{proof} shows that the {self._subject} is {self._chosen!r}")
-        elif len(self._doubts) == 1 and "" not in self._doubts:
-            ((self._chosen, doubt),) = self._doubts.items()
-            note(f"{doubt} is read as if the {self._subject} is {self._chosen!r}; use {self._option} if that is wrong")
 
 
 @dataclass(frozen=True, slots=True)

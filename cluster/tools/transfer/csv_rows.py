@@ -89,6 +89,7 @@ class CsvRows:
         self._quoting = quoting
         self._needed = max(index for index, name in enumerate(header.columns, 1) if name)
         self._refuses_joined = False
+        self._refuses_quoted = False
         self._notes: dict[str, int] = {}  # the first line to which each applies
         # The first line that shows each use of quotation marks, or 0.
         self._quoted = 0
@@ -133,9 +134,10 @@ class CsvRows:
         if self._quoting:
             return
         self._refuses_joined = bool(self._stray or not self._proof)
+        self._refuses_quoted = bool(self._stray and not self._proof)
         if self._joined and not self._refuses_joined:
             note(f"line {self._joined}: lines that look like rows are one cell, since line {self._proof} uses quoting too")
-        if self._quoted and self._stray:
+        if self._quoted and self._stray and self._proof:
             note(f"line {self._quoted}: the quotation marks around a cell are removed; {_IF_QUOTES_ARE_TEXT}")
 
     def _row(self, number: int, lines: list[str], texts: list[str]) -> Row | None:
@@ -171,6 +173,9 @@ class CsvRows:
             cells = [Cell(text, False) for text in texts]
         else:
             cells = list(_cells(raw, texts, is_spaced=self._header.is_spaced))
+            if self._refuses_quoted and any(cell.is_quoted for cell in cells):
+                cause = f"a cell is in quotation marks, but line {self._stray} does not use them for quoting"
+                return Row(number, [], f"{cause}; {_IF_QUOTES_ARE_TEXT}, or --quoting csv if they enclose a cell")
             if '="' in raw and not self._quoting:
                 cells = [self._without_formula(number, cell) for cell in cells]
             if is_joined:

@@ -11,7 +11,7 @@ import io
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO, Final, TextIO
 
@@ -23,7 +23,6 @@ LINE_CHARACTERS_MAX: Final = 64 * 1024 * 1024
 BLOCK_BYTES: Final = 64 * 1024
 
 _UNDECODED: Final = re.compile("[\udc80-\udcff]")
-_DECODED: Final = re.compile("[^\x00-\x7f\udc80-\udcff]")
 _BINARY: Final = (b"PK\x03\x04", b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xd0\xcf\x11\xe0")
 """The signatures of ZIP (including .xlsx), gzip, Zstandard and .xls."""
 
@@ -50,13 +49,13 @@ def rereadable(file: BinaryIO) -> Iterator[BinaryIO]:
         yield copy
 
 
-def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextIO:
+def as_text(file: BinaryIO, encoding: str) -> TextIO:
     """Wrap a seekable file for reading. A byte order mark wins over the given encoding. Raises WrongUsage."""
     head = file.read(4)
     if head.startswith(_BINARY):
         raise bad_input("the file is compressed or a spreadsheet workbook", "decompress it, or save it as CSV")
 
-    encoding = encoding_of(head) or encoding or _assumed_encoding(file, note)
+    encoding = encoding_of(head) or encoding or _detect_encoding(file)
     try:
         text = io.TextIOWrapper(file, encoding, "surrogateescape", newline="")
     except LookupError:
@@ -66,10 +65,10 @@ def as_text(file: BinaryIO, encoding: str, note: Callable[[str], None]) -> TextI
     return text
 
 
-def _assumed_encoding(file: BinaryIO, note: Callable[[str], None]) -> str:
-    """Return the encoding of a file without a byte order mark: UTF-16, UTF-8, or else what Excel writes in the West.
+def _detect_encoding(file: BinaryIO) -> str:
+    """Return the encoding of a file without a byte order mark: UTF-16 or UTF-8.
 
-    Raises WrongUsage if most of its non-ASCII text is UTF-8, which that would garble.
+    Raises WrongUsage for any other file, because its bytes do not tell one legacy encoding from another.
     """
     file.seek(0)
     start = file.read(2)
@@ -77,21 +76,16 @@ def _assumed_encoding(file: BinaryIO, note: Callable[[str], None]) -> str:
         return "utf-16-le" if start[0] else "utf-16-be"
 
     file.seek(0)
-    valid = 0
-    invalid = 0
-    for block in codecs.iterdecode(iter(lambda: file.read(BLOCK_BYTES), b""), "utf-8", "surrogateescape"):
-        if not block.isascii():
-            valid += len(_DECODED.findall(block))
-            invalid += len(_UNDECODED.findall(block))
-    if not invalid:
-        return "utf-8"
-    if valid >= invalid:
+    try:
+        for _ in codecs.iterdecode(iter(lambda: file.read(BLOCK_BYTES), b""), "utf-8"):
+            pass
+    except UnicodeDecodeError:
         raise bad_input(
-            "only a part of the file is valid UTF-8, so it is damaged or has another encoding",
-            "name it, as in --encoding gbk, or use --encoding utf-8 to refuse only the lines with invalid bytes",
-        )
-    note("the file is not UTF-8, so it is read as Windows-1252; use --encoding if that is wrong")
-    return "cp1252"
+            "the file is not valid UTF-8, so it has another encoding or is damaged",
+            "name it, as in --encoding cp1252 for Western European text from Excel, "
+            "or use --encoding utf-8 to refuse only the lines with invalid bytes",
+        ) from None
+    return "utf-8"
 
 
 def lines_of(text: TextIO) -> Iterator[str]:

@@ -200,11 +200,11 @@ def _date(text: str, conventions: Conventions, sample: str) -> date | None:
     """Read a date without a time. Returns None for other text. Raises ValueError for an ambiguous date."""
     order = conventions.date_order
     if match := _NUMERIC.fullmatch(text):
-        first, separator, second, last = match.groups()
+        first, _, second, last = match.groups()
         if len(first) == 4:
             return _valid_date(first, second, last)
         readings = _readings(first, second, last, conventions)
-        return order.choose(readings, sample, "dmy" if separator == "." else "") if readings else None
+        return order.choose(readings, sample) if readings else None
     if order.given != "ymd" and (match := _NAMED_WITH_SHORT_YEAR.fullmatch(text)):
         text = match[1] + _full_year(match[2], conventions.years_from)
     return _named_date(text)

@@ -40,7 +40,7 @@ async def import_file(
         return getattr(admin_pb2, f"{method}Response")(**answers.get(method, {}))
 
     report = Report(problems.append, on_note=([] if notes is None else notes).append)
-    text = as_text(io.BytesIO(data), encoding, report.on_note)
+    text = as_text(io.BytesIO(data), encoding)
     if rows := not is_export(text):
         await import_rows(admin, "customer", text, RowOptions(**options), report)
     else:

@@ -54,7 +54,8 @@ imported = partial(import_file, BUNDLE)
     ],
 )
 async def test_every_way_of_saving_gives_the_same_document(text: str, encoding: str) -> None:
-    assert await imported(text.encode(encoding)) == ({"007": DEFAULTS | {"full_name": "Zoë\nB", "price": "1.50"}}, [])
+    found = await imported(text.encode(encoding), encoding="cp1252" if encoding == "cp1252" else "")
+    assert found == ({"007": DEFAULTS | {"full_name": "Zoë\nB", "price": "1.50"}}, [])
 
 
 @pytest.mark.parametrize(
@@ -75,15 +76,16 @@ async def test_a_refusal_names_its_line_and_cause(row: bytes, cause: str) -> Non
     assert cause in problem.cause
 
 
-async def test_a_file_that_is_only_partly_utf8_needs_its_encoding() -> None:
-    data = "key,full_name\na,卢平\nb,谢\nc,陆王\n".encode("gbk")
-    with pytest.raises(WrongUsage, match="only a part of the file is valid UTF-8"):
+@pytest.mark.parametrize(("encoding", "name"), [("gbk", "卢平谢陆王"), ("cp1250", "Dvořák"), ("cp1252", "Zoë")])
+async def test_a_file_that_is_not_utf8_needs_its_encoding(encoding: str, name: str) -> None:
+    data = f"key,full_name\na,{name}".encode(encoding)
+    with pytest.raises(WrongUsage, match="not valid UTF-8"):
         await imported(data)
-    states, _ = await imported(data, encoding="gbk")
-    assert [state["full_name"] for state in states.values()] == ["卢平", "谢", "陆王"]
+    states, _ = await imported(data, encoding=encoding)
+    assert states["a"]["full_name"] == name
 
 
-@pytest.mark.parametrize("cells", ["(2,5);2024/02/01", "2.5-;01.02.2024", "-\uff12.\uff15;1 Feb 2024"])
+@pytest.mark.parametrize("cells", ["(2,5);2024/02/01", "2.5-;2024.02.01", "-\uff12.\uff15;1 Feb 2024"])
 async def test_unambiguous_numbers_and_dates_are_converted(cells: str) -> None:
     states, _ = await imported(f"key;price;born\na;{cells}".encode())
     assert (states["a"]["price"], states["a"]["born"]) == ("-2.5", "2024-02-01")
@@ -112,7 +114,7 @@ async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
 @pytest.mark.parametrize("line", ["key\n", "一覧\n"])
 def test_the_given_encoding_applies_to_a_file_without_a_byte_order_mark(line: str, encoding: str) -> None:
-    with as_text(io.BytesIO(line.encode(encoding)), encoding, lambda note: None) as text:
+    with as_text(io.BytesIO(line.encode(encoding)), encoding) as text:
         assert list(lines_of(text)) == [line]
 
 
@@ -120,7 +122,7 @@ def test_a_pipe_can_be_read_twice() -> None:
     reading, writing = os.pipe()
     os.write(writing, "key\né\n".encode("utf-16"))
     os.close(writing)
-    with open(reading, "rb") as pipe, rereadable(pipe) as file, as_text(file, "", lambda note: None) as text:
+    with open(reading, "rb") as pipe, rereadable(pipe) as file, as_text(file, "") as text:
         assert [*lines_of(text), *lines_of(text)] == ["key\n", "é\n"] * 2
 
 
@@ -150,7 +152,7 @@ async def test_an_export_cannot_be_imported_under_a_deleted_name(dry_run: bool) 
     async def admin(method: str, **fields: Any) -> Any:
         raise space_deleted("customer")
 
-    text = as_text(io.BytesIO(SAMPLE.read_bytes()), "", lambda note: None)
+    text = as_text(io.BytesIO(SAMPLE.read_bytes()), "")
     with pytest.raises(Refused, match="space customer was deleted, and its name cannot be reused"):
         await import_export(admin, "customer", text, verify(text), Report(lambda problem: None), dry_run=dry_run)
 

@@ -71,6 +71,14 @@ async def test_a_file_with_quoting_is_read_exactly_or_names_the_option(delimiter
     assert refused
 
 
+async def test_a_file_that_shows_no_quoting_loses_no_quotation_marks():
+    text = 'key,title,body\na,"Great",\nb,the 27",\n'
+    stored, (problem,), notes = await imported(text)
+    assert (stored, problem.line, notes) == ({"b": ['the 27"', ""]}, 2, [])
+    assert (await imported(text, quoting="none"))[0]["a"] == ['"Great"', ""]
+    assert (await imported(text, quoting="csv"))[0]["a"] == ["Great", ""]
+
+
 async def test_a_stray_quotation_mark_outweighs_the_proof_of_quoting():
     stored, (problem,), _ = await imported('key,title,body\na,"x, y",\nb,"Best,\nc,the 27",\nd,the 24",\n')
     assert (list(stored), problem.line) == (["a", "d"], 3)
@@ -82,7 +90,7 @@ async def test_a_stray_quotation_mark_outweighs_the_proof_of_quoting():
         ('"=""007""",="01",x\n', {"007": ["01", "x"]}, 'line 2: a formula such as ="007" is read as its text'),
         ("---,-----,----\na,---,-\n", {"a": ["---", "-"]}, "line 2: rules across the table are skipped"),
         ("a,b,c\nkey,title,body\n", {"a": ["b", "c"]}, "line 3: repetitions of the header are skipped"),
-        ('a,"Great",the 27"\n', {"a": ["Great", 'the 27"']}, "line 2: the quotation marks around a cell are removed"),
+        ('a,"Good, big",the 27"\n', {"a": ["Good, big", 'the 27"']}, "line 2: the quotation marks around a cell are removed"),
     ],
 )
 async def test_a_note_names_what_is_left_out(rows, stored, note):

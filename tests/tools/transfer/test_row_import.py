@@ -57,7 +57,7 @@ async def imported(deployments, **options):
 
     notes = []
     problems = []
-    text = as_text(io.BytesIO(b"key,size\na,1\nb,0\n"), "", notes.append)
+    text = as_text(io.BytesIO(b"key,size\na,1\nb,0\n"), "")
     shown = []
     report = Report(problems.append, lambda *progress: shown.append(progress), notes.append)
     await import_rows(admin, "tickets", text, RowOptions(**options), report)
