@@ -7,7 +7,7 @@ Each step must run before the turn writes anything, so that the store includes e
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -18,6 +18,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex
 from cluster.shard.apply import purges
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.deduplication import DedupEntry
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entry
 from cluster.shard.model.metadata_cache import space_deleted
@@ -25,6 +26,7 @@ from cluster.shard.model.purge_summary import PurgeBounds, merge_floors
 from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.persistence import slicing
 from cluster.shard.persistence.purged_history import drop_purged
+from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.replica import ShardReplica
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
@@ -33,6 +35,9 @@ AT_ONCE: Final = 128
 """The number of documents per step, which takes a few milliseconds."""
 
 BYTES_AT_ONCE: Final = 128 * 1024
+
+QUERIES_AT_ONCE: Final = 64
+"""The number of senders that a job asks at a time. Its queries count toward the limit of the shard's deliveries."""
 
 PAUSE_MS: Final = 5.0
 """The pause between steps, which leaves time for other documents."""
@@ -118,29 +123,56 @@ class Proposer:
         cache = self._replica.cache
         after = b""
         while self._leads and (names := index(cache.generation, after, before_ms, AT_ONCE)):
-            in_flight = self._in_flight()
-            retiring = self._replica.services.metadata.retiring
-            doomed: dict[DocumentId, DocumentCheckpoint] = {}
-            size = 0
-            for name in names:
-                after = name
-                (since_ms, document) = keys.due_of(name)
-                if document in in_flight or cache.unready.is_occupied(document):
-                    continue
-                if document.space in retiring and cache.purged.room_for(document.space) <= len(in_flight) + len(doomed):
-                    continue
-                body = cache.record(document)
-                if body is None:
-                    continue
-                record = decode_record(body)
-                if since_ms in (record.erased_ms, record.ended_ms) and not record.parting:
-                    doomed[document] = record
-                size += len(body)
-                if size >= BYTES_AT_ONCE:
-                    break
+            doomed, after = self._read_tombstones(names)
+            if messages := [each for record in doomed.values() for each in record.heard]:
+                # A sender that still awaits its result would take the message for undelivered once the tombstone is gone.
+                complete = yield from self._find_complete(messages)
+                if not self._leads:
+                    return
+                current, after = self._read_tombstones(names)
+                doomed = {document: record for document, record in current.items() if complete.issuperset(record.heard)}
             if not self._propose(doomed):
                 return
             yield from self._await_applied()
+
+    def _read_tombstones(self, names: list[bytes]) -> tuple[dict[DocumentId, DocumentCheckpoint], bytes]:
+        """Return the unused tombstones among the first of these index rows, and the last row that was examined."""
+        cache = self._replica.cache
+        in_flight = self._in_flight()
+        retiring = self._replica.services.metadata.retiring
+        doomed: dict[DocumentId, DocumentCheckpoint] = {}
+        size = 0
+        for name in names:
+            (since_ms, document) = keys.due_of(name)
+            if document in in_flight or cache.unready.is_occupied(document):
+                continue
+            if document.space in retiring and cache.purged.room_for(document.space) <= len(in_flight) + len(doomed):
+                continue
+            body = cache.record(document)
+            if body is None:
+                continue
+            record = decode_record(body)
+            if since_ms in (record.erased_ms, record.ended_ms) and not record.parting:
+                doomed[document] = record
+            size += len(body)
+            if size >= BYTES_AT_ONCE:
+                return doomed, name
+        return doomed, names[-1]
+
+    def _find_complete(self, messages: list[DedupEntry]) -> Generator[float, None, set[DedupEntry]]:
+        """Return the messages whose senders confirm that they have logged the result."""
+        tasks = self._replica.leader_tasks
+        relay = tasks.get(OutboxRelay)
+        answers: list[tuple[DedupEntry, bool]] = []
+        for first in range(0, len(messages), QUERIES_AT_ONCE):
+            asked = messages[first : first + QUERIES_AT_ONCE]
+            for message in asked:
+                relay.ask_if_complete(message, answers)
+            while len(answers) < first + len(asked):
+                yield PAUSE_MS
+                if tasks.find(OutboxRelay) is not relay:  # its queries have ended with it
+                    return set()
+        return {message for message, is_complete in answers if is_complete}
 
     @property
     def _leads(self) -> bool:

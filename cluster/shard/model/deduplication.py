@@ -9,7 +9,7 @@ Invariant: a message that has run never runs again. Three rules ensure this:
 
 - The target requires the current fencing token from an unknown sender, and the current epoch from a known one.
 - The sender uses a token only after confirming that the message is still pending (`cluster.shard.proposals.delivery`).
-- A sender is evicted only after its own shard has confirmed that the message is complete.
+- A sender is evicted, and a tombstone purged, only after the sender's shard has confirmed that the message is complete.
 
 The table is part of the document's checkpoint, even after deletion, and is used only during apply.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.errors import DocumentFrozen, UnknownDocument
 from cluster.foundation.payloads import Stateless, Unredacted
 from cluster.foundation.session.operations import Operation, Reply
-from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.document import FREEZE_AFTER_DIVERGENCE, LiveDocument
 from cluster.shard.model.entries import sender_in
 from cluster.shard.model.outbox_queries import HEARD_CHANNEL, DedupState, TargetStatus, decode_question, encode
 
@@ -15,13 +15,19 @@ def answer(live: LiveDocument | None, operation: Operation) -> Reply:
 
     Raises UnknownDocument, DocumentFrozen or InvalidRequest.
     """
-    if live is not None and live.frozen and live.alive:  # an isolation can also freeze a nonexistent document
-        raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
     if operation.channel == HEARD_CHANNEL:
+        _check_not_frozen(live)
         return Reply(operation.id, payload=Unredacted(encode(_memory(live, operation))))
     question = decode_question(operation.payload)
     is_sent = live is not None and live.has_sent(question.item)
+    if is_sent or (live is not None and live.frozen == FREEZE_AFTER_DIVERGENCE):
+        _check_not_frozen(live)  # any other freeze leaves a complete message complete, and must not delay its target
     return Reply(operation.id, payload=Stateless(b"true" if is_sent else b"false"))
+
+
+def _check_not_frozen(live: LiveDocument | None) -> None:
+    if live is not None and live.frozen and live.alive:  # an isolation can also freeze a nonexistent document
+        raise DocumentFrozen(f"{live.id} is frozen: {live.frozen}", why=live.frozen)
 
 
 def _memory(live: LiveDocument | None, operation: Operation) -> DedupState:

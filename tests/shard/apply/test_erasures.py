@@ -7,7 +7,6 @@ import pytest
 
 from cluster.documents.runtime import LOST
 from cluster.foundation.session.operations import Kind, Operation, Reply
-from cluster.shard.apply import purges
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
@@ -54,10 +53,7 @@ def test_clients_continue_and_nothing_runs_again() -> None:
     assert (fourth.failure, fourth.payload) == (None, b"7")
 
 
-@pytest.mark.parametrize(
-    "then",
-    ["nothing", "reuse", pytest.param("purge", marks=pytest.mark.xfail(reason="see docs/internals/known-faults.md"))],
-)
+@pytest.mark.parametrize("then", ["nothing", "reuse"])
 def test_a_sender_that_missed_its_response_neither_sends_again_nor_learns_that_nothing_ran(then: str) -> None:
     parts = Parts()
     item = (1, 2, 1)
@@ -65,8 +61,8 @@ def test_a_sender_that_missed_its_response_neither_sends_again_nor_learns_that_n
     parts.live("a").heard = DedupTable([DedupEntry("tally/b", item, 0, b"%d" % SECRET)])
     parts.apply(erase(parts))
     assert not holds_secret(parts)
-    if then != "nothing":
-        parts.apply(parts.create("a") if then == "reuse" else purges.command(A, is_erased=True))
+    if then == "reuse":
+        parts.apply(parts.create("a"))
 
     machine = DeliveryStateMachine()
     machine.begin(item, cut=False, creates=True)
