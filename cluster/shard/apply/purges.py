@@ -70,8 +70,11 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
     floors = floors_of(entry)
     if index <= note.through:
         return []
+    first = entry.commands[0]
+    if not first.key and note.is_full_of_copies(first.space):
+        return []
     markers = merge_markers(note.erased, _markers_in(entry))
-    if not entry.commands[0].key:
+    if not first.key:
         cache.note_purged(replace(note, erased=without_spaces(markers, lambda space: cache.floor(space).deleted)), batch)
         return []
 
@@ -95,7 +98,7 @@ def _markers_in(entry: Entry) -> Markers:
     markers: Markers = {}
     for each in entry.commands:
         if each.payload:
-            key = markers_key(each.space, each.channel or each.space)
+            key = each.space if each.key else markers_key(each.space, each.channel)
             markers[key] = markers.get(key, b"") + each.payload
     return markers
 

@@ -24,7 +24,9 @@ from cluster.ids import DocumentId
 HASH_BYTES: Final = 16
 MARKER_BYTES: Final = 8
 MARKERS_MAX: Final = 16_384
-"""How many markers a shard keeps for each space. Every purge rewrites them, so they are limited to the newest."""
+"""How many markers of its own purges a shard keeps for each space. Every purge rewrites them, so it keeps only the newest."""
+COPIED_MARKERS_MAX: Final = 16 * MARKERS_MAX
+"""The number of markers from forks and imports at which a shard accepts no more for a space. It never drops one of these."""
 
 Markers = dict[str, bytes]
 """The concatenated markers of each space, oldest first. The key of those that come from an archive names its cluster."""
@@ -92,8 +94,8 @@ def is_archived(origin: str) -> bool:
 
 
 def markers_key(space: str, origin: str) -> str:
-    """Return the key in `Markers` for those of a space that have this origin."""
-    return space if origin == space else f"{space}{_COPIED}{origin}"
+    """Return the key in `Markers` for those that a fork or import has brought into a space from this origin."""
+    return f"{space}{_COPIED}{origin}"
 
 
 def without_spaces(markers: Markers, is_deleted: Callable[[str], bool]) -> Markers:
@@ -107,13 +109,19 @@ def _marker_from(origin: str, key: str) -> bytes:
     return hash_of(cluster, document)[:MARKER_BYTES] if archived else marker_of(document)
 
 
+def join_markers(markers: bytes, later: bytes) -> bytes:
+    """Return the distinct markers of both arguments, oldest first."""
+    both = markers + later
+    return b"".join(dict.fromkeys(both[at : at + MARKER_BYTES] for at in range(0, len(both), MARKER_BYTES)))
+
+
 def merge_markers(markers: Markers, later: Markers) -> Markers:
-    """Return the newest markers of both arguments."""
+    """Return the markers that a shard keeps of both arguments: the newest of its own, and all that were copied or restored."""
     merged = dict(markers)
-    for space, added in later.items():
-        both = markers.get(space, b"") + added
-        distinct = dict.fromkeys(both[at : at + MARKER_BYTES] for at in range(0, len(both), MARKER_BYTES))
-        merged[space] = b"".join(list(distinct)[-MARKERS_MAX:])
+    for key, added in later.items():
+        merged[key] = join_markers(markers.get(key, b""), added)
+        if _COPIED not in key and not is_archived(key):
+            merged[key] = merged[key][-MARKERS_MAX * MARKER_BYTES :]
     return merged
 
 
@@ -136,8 +144,14 @@ class PurgeRecord(Struct, frozen=True, array_like=True):
         return any(_marker_from(origin, document.key) in markers for origin, markers in self.markers_of(document.space))
 
     def may_have_forgotten(self, space: str) -> bool:
-        """Return whether newer markers may have displaced some of a space."""
+        """Return whether some markers of a space may be missing, here or in the shards from which they were copied."""
         return any(len(markers) >= MARKERS_MAX * MARKER_BYTES for _, markers in self.markers_of(space))
+
+    def is_full_of_copies(self, space: str) -> bool:
+        """Return whether a fork or import may have brought more markers than fit. Any missing key may then be retired."""
+        prefix = markers_key(space, "")
+        size = sum(len(markers) for key, markers in self.erased.items() if key.startswith(prefix))
+        return size >= COPIED_MARKERS_MAX * MARKER_BYTES
 
     def room_for(self, space: str) -> int:
         """Return how many more documents of a space can leave a marker without displacing another."""

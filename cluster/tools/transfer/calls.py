@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.foundation.consent import Plan
-from cluster.shard.model.purge_summary import Markers, merge_markers
+from cluster.shard.model.purge_summary import Markers, join_markers
 
 PATIENCE_S: Final = 60.0
 """How long a step is retried. It covers several elections."""
@@ -126,7 +126,8 @@ async def pages_of(
             admin, "ExportDocuments", space=space, page_token=token, limit=page_size, with_retired=True, **options
         )
         if erased is not None:
-            erased |= merge_markers(erased, dict(page.erased))
+            for origin, markers in sorted(page.erased.items()):
+                erased[origin] = join_markers(erased.get(origin, b""), markers)
         yield page.documents
         if not (token := page.next_page_token):
             return

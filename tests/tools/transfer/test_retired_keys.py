@@ -15,8 +15,10 @@ from cluster.foundation.session.operations import Kind, Operation
 from cluster.ids import DocumentId
 from cluster.node.admin.spaces.markers import visible_markers
 from cluster.replay.verify import replay
+from cluster.shard.model import purge_summary
 from cluster.shard.model.purge_summary import PurgeRecord, archived_markers, hash_of, marker_of, markers_key, without_spaces
 from cluster.simulate.node import SimulatedNode
+from cluster.tools.transfer import importing
 from cluster.tools.transfer.calls import Report
 from cluster.tools.transfer.export_file import verify
 from cluster.tools.transfer.exporting import export_space, from_own_replicas
@@ -81,6 +83,20 @@ async def test_an_export_has_the_retired_keys_but_no_erased_ones(through):
     assert verify(io.StringIO(export)).erased == {"teams": ERASED}
     with pytest.raises(WrongUsage, match="1 retired keys"):
         verify(io.StringIO(export.replace('{"type":"retired","key":"ended"}', "")))
+
+
+async def test_a_copy_gets_all_markers_although_a_shard_and_a_request_hold_fewer(monkeypatch):
+    for module in purge_summary, importing:
+        monkeypatch.setattr(module, "MARKERS_MAX", 1)
+    sent = []
+
+    async def admin(method, space, erased):
+        sent.append(erased["teams"])
+        return SimpleNamespace(erased_stored=True)
+
+    export = await with_endings("Team", "Note").export()
+    await importing.import_markers(admin, "copy", verify(io.StringIO(export)).erased)
+    assert sent == [ERASED[:8], ERASED[8:]]
 
 
 async def test_other_readers_of_states_get_no_retired_key():

@@ -38,7 +38,7 @@ async def store_markers(context: AdminContext, space: str, erased: Markers) -> N
         if not 0 < len(origin) <= ORIGIN_CHARACTERS_MAX:
             raise InvalidRequest(f"the origin of erased keys must have 1 to {ORIGIN_CHARACTERS_MAX} characters")
         if len(markers) % MARKER_BYTES or len(markers) > MARKERS_MAX * MARKER_BYTES:
-            raise InvalidRequest(f"an origin must have at most {MARKERS_MAX:,} hashes of {MARKER_BYTES} bytes each")
+            raise InvalidRequest(f"a request must have at most {MARKERS_MAX:,} hashes of {MARKER_BYTES} bytes for each origin")
 
         shards = [each for each in context.core.routing.map.shards if each.shard != SYSTEM_SHARD]
         for first in range(0, len(shards), SHARDS_AT_ONCE):

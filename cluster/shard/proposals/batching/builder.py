@@ -26,6 +26,7 @@ from cluster.errors import (
     BalanceExhausted,
     InvalidName,
     InvalidRequest,
+    KeyRetired,
     Overloaded,
     PermissionDenied,
     RejectedError,
@@ -301,6 +302,11 @@ class CommandBuilder:
         has_tombstone = live is not None and live.epoch and live.erased_ms  # its purge may be in flight
         if has_tombstone or self.cache.purged.was_erased(document):
             raise key_retired(document)
+        if self.cache.purged.is_full_of_copies(document.space):
+            raise KeyRetired(
+                f"{document} may be retired, because the space was copied with more erased keys than a shard can store: "
+                "an operator can import the document"
+            )
 
     def _check_served(self, live: LiveDocument, operation: Operation) -> None:
         """Raise Unavailable or DocumentSuspended if a document may not serve an operation, and have it checked."""

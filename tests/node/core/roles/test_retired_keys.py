@@ -5,13 +5,13 @@ import pytest
 from cluster.documents.deploy import bundle
 from cluster.foundation.access import Role
 from cluster.foundation.session.operations import Kind
-from cluster.ids import DocumentId
+from cluster.ids import SYSTEM_SHARD, DocumentId
 from cluster.node.core.archiving.config import ArchiveConfig
 from cluster.node.core.config import CoreConfig
 from cluster.shard.apply.forks import ForkOrder
 from cluster.shard.archive.names import LOGS
 from cluster.shard.model import purge_summary
-from cluster.shard.model.purge_summary import marker_of, merge_markers
+from cluster.shard.model.purge_summary import marker_of
 from cluster.shard.recovery.plan import Origin
 from cluster.shard.system import deciders
 from tests.documents.conftest import loaded
@@ -222,11 +222,54 @@ def test_erased_keys_stay_retired_if_a_shard_has_no_room_for_their_markers(monke
     assert teams.world.leader("acme", "teams").core.replicas[shard].cache.purged.room_for("teams") == 0
 
 
-@pytest.mark.xfail(reason="see docs/internals/known-faults.md")
-def test_a_copy_of_a_space_has_the_markers_of_all_its_shards(monkeypatch):
+def copy_markers(teams, origin, keys):
+    """Have every shard store the markers of these keys, one per entry."""
+    for node in teams.world.nodes.values():
+        for replica in [each for each in node.core.replicas.values() if each.id != SYSTEM_SHARD]:
+            for key in keys:
+                marker = marker_of(DocumentId(origin, key))
+                assert node.core.tasks.purger.propose_markers(replica, "teams", origin, marker, teams.world.now_ms)
+    teams.world.run(100)
+
+
+def create(client, keys):
+    return [reason_of(client.insist(Kind.CREATE, key, space="teams")) for key in keys]
+
+
+@pytest.mark.parametrize("origin", ["teams", "old"])
+def test_a_copy_keeps_more_markers_than_one_shard_makes(origin, monkeypatch):
     monkeypatch.setattr(purge_summary, "MARKERS_MAX", 1)
-    first, second = (marker_of(DocumentId("teams", key)) for key in "ab")
-    assert merge_markers({"teams": first}, {"teams": second}) == {"teams": first + second}
+    teams = Teams()
+    copy_markers(teams, origin, "abc")
+    assert teams.call(Kind.ERASE, payload=ERASURE) == ""
+    teams.await_purges()
+    assert create(teams.client, ["acme", *"abcd"]) == [*[RETIRED] * 4, ""]
+
+
+def test_a_copy_without_room_for_all_markers_lets_no_client_create_a_document(monkeypatch):
+    monkeypatch.setattr(purge_summary, "COPIED_MARKERS_MAX", 2)
+    teams = Teams()
+    copy_markers(teams, "teams", "a")
+    copy_markers(teams, "old", "bc")
+    assert create(teams.client, ["acme", *"abcd"]) == ["DOCUMENT_EXISTS", *[RETIRED] * 4]
+    purged = teams.world.leader("c", "teams").core.replicas[teams.world.shard_of("c", "teams")].cache.purged
+    assert not purged.was_erased(DocumentId("teams", "c")), "the stored markers are bounded"
+
+
+@pytest.mark.slow
+def test_a_restore_keeps_the_markers_of_all_omitted_documents(monkeypatch):
+    monkeypatch.setattr(purge_summary, "MARKERS_MAX", 1)
+    teams = Teams(archive=ArchiveConfig(every_ms=100))
+    store = Store(teams.world)
+    assert create(teams.client, "abc") == [""] * 3
+    store.run(500)
+    before_ms = teams.world.wall_ms
+    store.run(100)
+    for key in "abc":
+        teams.client.result(Kind.ERASE, key, "", ERASURE, space="teams")
+    store.run(300)
+    client = restored(store, at_ms=before_ms, cluster_id=b"another", loader=lambda node: AnyLoader()).client()
+    assert create(client, "abcd") == [*[RETIRED] * 3, ""]
 
 
 def test_keys_stay_retired_until_the_asking_space_is_deleted():
