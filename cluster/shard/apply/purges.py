@@ -24,7 +24,6 @@ from cluster.shard.model.purge_summary import (
     NO_FLOOR,
     Markers,
     PurgeBounds,
-    PurgeRecord,
     marker_of,
     markers_key,
     merge_floors,
@@ -90,7 +89,8 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
             delete(batch, blank.id)
     unswept = tuple(sorted({*note.unswept, *deleted}))
     erased = without_spaces(markers, lambda space: space in deleted)
-    cache.note_purged(PurgeRecord(merge_floors(note.floors, floors), index, unswept, erased), batch)
+    floors = merge_floors(note.floors, floors)
+    cache.note_purged(replace(note, floors=floors, through=index, unswept=unswept, erased=erased), batch)
     return blanks
 
 

@@ -132,12 +132,14 @@ class PurgeRecord(Struct, frozen=True, array_like=True):
     documents without a checkpoint, because a creation always writes one.
     unswept: the spaces in which this replica may still store the history of purged documents.
     erased: the markers of the purged documents that were erased. Apply never reads them.
+    fuzzy_through: the last entry that this replica's latest snapshot may include (`StoredShard.fuzzy_through`).
     """
 
     floors: dict[str, PurgeBounds] = {}
     through: int = 0
     unswept: tuple[str, ...] = ()
     erased: Markers = {}
+    fuzzy_through: int = 0
 
     def was_erased(self, document: DocumentId) -> bool:
         """Return whether a document has a marker. A match across two markers is as unlikely as a collision."""

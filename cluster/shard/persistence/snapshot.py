@@ -185,7 +185,7 @@ class StoredShard:
         self._collected: ChangedDocuments | None = None
         cache.note_history(is_awaited=self.lacking is not None)
         self.copied_through = self._load_copied()
-        self.fuzzy_through = LogIndex(0) if self.lacking is None else self.lacking.last
+        self.fuzzy_through = self._load_fuzzy()
         self.has_corrupt_history = False
         self.asked_in_vain = False
         self.history_arrivals = 0
@@ -505,7 +505,8 @@ class StoredShard:
         if resets_log:
             self._log.reset(turn.batch, meta)
         self._cache.switch_generation(partial.generation, meta.configuration.lineage)
-        self._cache.note_purged(msgspec.structs.replace(self._cache.purged, through=0), turn.batch)
+        purged = msgspec.structs.replace(self._cache.purged, through=0, fuzzy_through=partial.through)
+        self._cache.note_purged(purged, turn.batch)
         self._cache.report_changes(None)
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
@@ -517,7 +518,8 @@ class StoredShard:
         floors = merge_floors(self._cache.purged.floors, floors)
         markers = merge_markers(self._cache.purged.erased, erased)
         kept = without_spaces(markers, lambda space: floors.get(space, NO_FLOOR).deleted)
-        self._cache.note_purged(PurgeRecord(floors, unswept=tuple(sorted(floors)), erased=kept), batch)
+        adopted = PurgeRecord(floors, unswept=tuple(sorted(floors)), erased=kept, fuzzy_through=self.fuzzy_through)
+        self._cache.note_purged(adopted, batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
         """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing
@@ -650,6 +652,13 @@ class StoredShard:
             return LogIndex(0 if body is None else msgspec.msgpack.decode(body, type=int))
         except (StorageDamaged, msgspec.DecodeError):
             return self.newest_entry
+
+    def _load_fuzzy(self) -> LogIndex:
+        """Load `fuzzy_through`. After a snapshot that release 0.8 has installed, only the missing history records it."""
+        through = self._cache.purged.fuzzy_through
+        if through <= self._cache.written_through:
+            through = 0  # the checkpoints include the whole replay
+        return LogIndex(max(through, 0 if self.lacking is None else self.lacking.last))
 
     def _load_lacking(self) -> MissingHistory | None:
         """Load the range of missing history. If it is unreadable, all history from before the start of the log is fetched."""

@@ -5,6 +5,7 @@ import pytest
 from cluster.errors import InvalidName
 from cluster.ids import ShardId
 from cluster.raft.messages import Configuration, SnapshotMeta
+from cluster.shard.apply import purges
 from cluster.shard.archive_progress import ArchiveProgress
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.model.purge_summary import PurgeBounds, PurgeRecord
@@ -115,6 +116,20 @@ def test_the_missing_range_can_be_extended_and_narrowed(asked, left):
     assert disk.restart().stored.lacking == (left and MissingHistory(*left, b"", 500))
     assert disk.stored.lacks_only_older(501) == disk.stored.expects_history == bool(left)
     assert disk.stored.history_arrivals > arrivals
+
+
+@pytest.mark.parametrize(("replayed", "fuzzy_through"), [(2, 3), (3, 0)])
+def test_a_restart_remembers_the_replay_after_a_snapshot_although_the_history_is_complete(replayed, fuzzy_through):
+    disk = Disk()
+    install(disk, 1, applied=0, through=3)
+    with disk.turn() as turn:
+        disk.stored.adopt_purges({"tally": PurgeBounds(1)}, {}, turn.batch)
+        disk.stored.history_complete(turn)
+    disk.apply(disk.create("a"))
+    disk.apply(purges.command(name("a")))
+    with disk.batch() as batch:
+        disk.records.put_written_through(batch, replayed)
+    assert disk.restart().stored.fuzzy_through == fuzzy_through
 
 
 def test_unreadable_notes_fall_back_to_the_safe_assumption():
