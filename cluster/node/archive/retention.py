@@ -193,7 +193,9 @@ def judge_objects(
         if parts is None or needed.has_log(parts):
             kept.append(parts)
             if parts is None or needed.has_log(part for part in parts if part.shard in known.timelines):
-                needed = needed.with_log_of(day)  # the log of an abandoned shard never expires, so it must not keep later files
+                needed = needed.with_log_of(
+                    day
+                )  # no restore in the period replays an abandoned shard's log, so that keeps no files
         else:
             logs.append(name)
         yield name, False
@@ -266,7 +268,11 @@ def _find_needed(
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
-    while (needed := needed_for(days, usable, now_ms, known.timelines, known.recovered_ms)) is not None:
+
+    def apply_policy() -> RetainedObjects | None:
+        return needed_for(days, usable, now_ms, known.timelines, known.recovered_ms, known.highest_shard, known.planned)
+
+    while (needed := apply_policy()) is not None:
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break

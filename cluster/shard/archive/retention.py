@@ -11,7 +11,8 @@ as long as the log of those days is needed.
 
 Nothing is deleted unless the retained bases cover all documents. After a split or a quorum recovery, a shard's history is in
 older objects, some of them of other shards, until it has a base of its own that is old enough. A shard whose split was lost in
-a recovery covers no documents, because its bases belong to an abandoned history.
+a recovery covers no documents, because its bases belong to an abandoned history. Its objects expire once that recovery has left
+the retention period. Only its ID identifies it: a split that retention has not seen yet allocates a higher one.
 
 Invariant: the set of retained objects depends only on the retained objects. It does not matter how many expired objects remain,
 or whether several nodes delete them concurrently.
@@ -45,11 +46,12 @@ a shard that changes gets no base.
 class RetainedObjects(NamedTuple):
     """The set of archived objects that retention must keep.
 
-    oldest: the oldest needed base of each shard. A shard that is not listed needs all its objects.
+    oldest: the oldest needed base of each shard. A shard that is not listed needs all its objects, unless it has expired.
     day: all objects that were uploaded on or after this day are needed.
     packs: the packs that the needed bases reference.
     packs_day: all packs from this day onward are needed.
     files_day: all large files from this day onward are needed.
+    highest_shard, unexpired: the shards with IDs up to `highest_shard` have expired, except for those in `unexpired`.
     """
 
     oldest: dict[ShardId, BaseName]
@@ -57,11 +59,19 @@ class RetainedObjects(NamedTuple):
     packs: frozenset[str]
     packs_day: str
     files_day: str
+    highest_shard: int = -1
+    unexpired: frozenset[ShardId] = frozenset()
+
+    def has_shard(self, shard: ShardId) -> bool:
+        """Whether any base or entry of a shard may be needed."""
+        return shard > self.highest_shard or shard in self.unexpired
 
     def has_base(self, base: BaseName) -> bool:
         """Whether a base is needed. An unfinished base expires together with the complete bases of its age."""
         oldest = self.oldest.get(base.shard)
-        return oldest is None or (base.timeline, base.point) >= (oldest.timeline, oldest.point)
+        if oldest is None:
+            return self.has_shard(base.shard)
+        return (base.timeline, base.point) >= (oldest.timeline, oldest.point)
 
     def has_log(self, parts: Iterable[LogPart]) -> bool:
         """Whether a log object with these parts is needed."""
@@ -90,11 +100,19 @@ class RetainedObjects(NamedTuple):
 
     def _has_entry(self, shard: ShardId, timeline: int, index: LogIndex) -> bool:
         oldest = self.oldest.get(shard)
-        return oldest is None or (timeline, index) > (oldest.timeline, oldest.point)
+        if oldest is None:
+            return self.has_shard(shard)
+        return (timeline, index) > (oldest.timeline, oldest.point)
 
 
 def needed_for(
-    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, timelines: Mapping[ShardId, int], recovered_ms: int = 0
+    days: int,
+    bases: Mapping[BaseName, BaseEnd],
+    now_ms: int,
+    timelines: Mapping[ShardId, int],
+    recovered_ms: int = 0,
+    highest_shard: int = -1,
+    planned: Collection[ShardId] = (),
 ) -> RetainedObjects | None:
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
@@ -104,6 +122,7 @@ def needed_for(
     timelines: the current timeline of each shard, according to its leader. The bases alone do not always show that a recovery
     has abandoned a shard or a timeline.
     recovered_ms: the time of the last recovery. Its fork may precede the bases that would be kept.
+    highest_shard, planned: the highest allocated ID and the children of planned splits, in the shard map of `timelines`.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
     oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if base.timeline == timelines.get(shard)}
@@ -115,6 +134,10 @@ def needed_for(
     if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:
         return None
     needed = RetainedObjects(oldest, day_of(since_ms - DAY_MS), frozenset(), "", day_of(since_ms - 2 * DAY_MS))
+    if day_of(recovered_ms) < needed.day and _is_independent_of_abandoned(bases, oldest, timelines, recovered_ms):
+        # Nodes that the recovery missed may have kept an abandoned shard running.
+        active = [base.shard for base, end in bases.items() if day_of(end.now_ms) >= needed.day]
+        needed = needed._replace(highest_shard=highest_shard, unexpired=frozenset([*timelines, *planned, *active]))
     packs = frozenset([pack for base, end in bases.items() if needed.has_base(base) for pack in end.packs])
     settled_ms = min([bases[base].now_ms for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     return needed._replace(packs=packs, packs_day=day_of(settled_ms - 2 * DAY_MS))
@@ -124,16 +147,19 @@ def outlived_markers(
     markers: Iterable[ErasureMarkerName],
     needed: RetainedObjects,
     bases: Mapping[BaseName, BaseEnd],
-    old_parts: Iterable[LogPart],
+    old_parts: Sequence[LogPart],
 ) -> list[ErasureMarkerName]:
     """Return the erasure markers that precede everything from which their documents could still be restored.
 
-    That includes the bases and logs of the shards from which a marker's shard was split off, which have lower IDs.
+    That includes the bases and logs of the shards from which a marker's shard was split off, which have lower IDs. The range of
+    an expired shard is unknown, so its markers stay while any shard may have a source from before the recovery.
 
     old_parts: the parts of the retained log objects from before `needed.day`. A log from its first entry needs no base.
     """
     unbased = [part.shard for part in old_parts if part.shard != SYSTEM_SHARD and part.first <= 1 <= part.last]
     kept = [(base, end) for base, end in bases.items() if base.shard != SYSTEM_SHARD and needed.has_base(base)]
+    stored = {base.shard for base, _ in kept} | {part.shard for part in old_parts if part.first <= part.last}
+    has_only_current = not unbased and stored <= needed.oldest.keys()
 
     @cache
     def earliest(shard: ShardId) -> tuple[int, int]:
@@ -142,7 +168,27 @@ def outlived_markers(
         own = bases[needed.oldest[shard]]
         return min((base.timeline, base.point) for base, end in kept if end.start < own.end and own.start < end.end)
 
-    return [each for each in markers if (each.timeline, each.entry) <= earliest(each.shard)]
+    def is_outlived(marker: ErasureMarkerName) -> bool:
+        if not needed.has_shard(marker.shard):
+            return has_only_current
+        return (marker.timeline, marker.entry) <= earliest(marker.shard)
+
+    return list(filter(is_outlived, markers))
+
+
+def _is_independent_of_abandoned(
+    bases: Mapping[BaseName, BaseEnd], oldest: Mapping[ShardId, BaseName], shards: Collection[ShardId], recovered_ms: int
+) -> bool:
+    """Whether none of the current shards can need the objects of a shard that a recovery has abandoned.
+
+    A shard without a base that is old enough is restored through its ancestors. None of those is abandoned if the base that
+    covers its range is newer than the last recovery.
+    """
+    young = {base.shard: end for base, end in sorted(bases.items()) if base.shard in shards and base.shard not in oldest}
+    if len(young) + len(oldest) < len(shards):
+        return False  # the range of a shard without any base is unknown
+    older = [bases[base] for shard, base in oldest.items() if shard != SYSTEM_SHARD and bases[base].now_ms <= recovered_ms]
+    return not any(one.start < other.end and other.start < one.end for one in young.values() for other in older)
 
 
 def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[ShardId, BaseName]:

@@ -269,9 +269,7 @@ def test_a_hint_keeps_an_old_file_for_as_long_as_a_new_one_would_stay(written: W
     assert sorted(name for name in outdated(written, folder) if name.startswith((FILES, HINTS))) == deleted
 
 
-@pytest.mark.parametrize(
-    "expired", [FILES, pytest.param(LOGS, marks=pytest.mark.xfail(reason="docs/internals/known-faults.md"))]
-)
+@pytest.mark.parametrize("expired", [FILES, LOGS])
 def test_a_shard_that_a_recovery_has_abandoned_keeps_no_data(written: Written, folder: ObjectStore, expired: str) -> None:
     long_ago_ms = written.now_ms - 2 * DAYS * DAY_MS
     names = {LOGS: log_name(long_ago_ms, "n9", 1, 1), FILES: str(FileName("a" * 64, 0, day_of(long_ago_ms + DAY_MS)))}

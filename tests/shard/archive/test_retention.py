@@ -273,3 +273,57 @@ def test_nothing_expires_while_a_shard_has_a_base_in_a_later_timeline_than_its_l
     bases[later] = replace(bases[later], recovered=(25,))
 
     assert needed_for(14, bases, NOW_MS, {0: 0, 1: 0}) is None
+
+
+class Abandoning(Bases):
+    """A recovery has lost the split of shard 2, and has skipped the IDs up to 9."""
+
+    def __init__(self, child_days_ago: float = 40) -> None:
+        super().__init__()
+        self.child = self.add(2, 15, child_days_ago, owns=(HALF, HASH_SPACE), packs=("cold/2000-01-01/pack",))
+        self.parent = self.add(1, 12, 20, timeline=1)
+
+    def after(self, recovered_days_ago: float = 30, mapped: tuple[int, ...] = (), planned: tuple[int, ...] = ()):
+        timelines = {0: 0, 1: 1} | dict.fromkeys(mapped, 1)
+        return needed_for(14, self, NOW_MS, timelines, int(NOW_MS - recovered_days_ago * DAY_MS), 9, planned)
+
+    def keeps_child(self, **known) -> bool:
+        needed = self.after(**known)
+        (is_kept,) = {needed.has_base(self.child), has_entries(needed, 16, 19, 2), needed.has_pack(*self[self.child].packs)}
+        return is_kept
+
+
+def test_an_abandoned_shard_expires_with_the_logs_of_the_day_of_its_recovery() -> None:
+    assert [Abandoning().keeps_child(recovered_days_ago=days) for days in (14, 15, 16)] == [True, True, False]
+
+
+def test_an_abandoned_shard_stays_while_it_has_a_base_within_the_period() -> None:
+    assert [Abandoning(days).keeps_child() for days in (1, 15, 16)] == [True, True, False]
+
+
+def test_a_child_that_is_not_in_the_map_yet_is_not_abandoned() -> None:
+    """The base of an idle shard's child has an old time. A split that is planned after the map was read gets a higher ID."""
+    bases = Abandoning()
+    assert bases.keeps_child(planned=(2,))
+    later = bases.add(10, 15, 20, timeline=1, owns=(HALF, HASH_SPACE))
+    assert bases.after().has_base(later)
+    assert has_entries(bases.after(), 16, 19, shard=10, timeline=1)
+
+
+def test_an_abandoned_shard_stays_while_a_current_shard_may_descend_from_it() -> None:
+    bases = Abandoning()
+    assert bases.keeps_child(mapped=(3,)), "the listing has no base of shard 3"
+    bases.add(3, 30, 1, timeline=1, owns=(HALF + QUARTER, HASH_SPACE))
+    assert bases.keeps_child(mapped=(3,), recovered_days_ago=18)
+    assert not bases.keeps_child(mapped=(3,), recovered_days_ago=30), "shard 1 has owned that range since the recovery"
+
+
+def test_the_markers_of_an_abandoned_shard_outlive_every_source_from_before_the_recovery() -> None:
+    bases = Abandoning()
+    markers = [ErasureMarkerName(2, 0, 17, 0), ErasureMarkerName(1, 1, 11, 0)]
+    assert outlived_markers(markers, bases.after(), bases, []) == markers
+    assert outlived_markers(markers, bases.after(recovered_days_ago=15), bases, []) == []
+    assert outlived_markers(markers, bases.after(), bases, [LogPart(2, (), 16, 19)]) == markers[1:]
+    assert outlived_markers(markers, bases.after(), bases, [LogPart(1, (), 1, 5)]) == []
+    bases.add(3, 14, 40, owns=(HALF, HASH_SPACE))
+    assert outlived_markers(markers, bases.after(planned=(3,)), bases, []) == []

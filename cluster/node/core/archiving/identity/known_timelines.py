@@ -23,12 +23,14 @@ class KnownHistory(NamedTuple):
     recovered_ms: the time of the last quorum recovery, or 0 if there was none.
     ids_lost_until: the day of the last recovery, if that recovery may have lost track of shard ids above `highest_shard`.
     Otherwise empty. Only recoveries before release 0.4 could lose track of ids.
+    planned: the children of the planned splits, which write to the archive before they enter the shard map.
     """
 
     highest_shard: int
     timelines: Mapping[ShardId, int]
     recovered_ms: int = 0
     ids_lost_until: str = ""
+    planned: frozenset[ShardId] = frozenset()
 
     @classmethod
     def of(cls, shard_map: MapState, metadata: ClusterMetadata, restorable: Iterable[tuple[ShardId, int]] = ()) -> KnownHistory:
@@ -37,10 +39,11 @@ class KnownHistory(NamedTuple):
         restorable: the shards that their leaders have confirmed (`Archiver.restorable`), each with its timeline.
         """
         mapped = {SYSTEM_SHARD, *[each.shard for each in shard_map.shards]}
-        highest = max(*mapped, *[each.child for each in shard_map.splits], metadata.next_shard - 1)
+        planned = frozenset(each.child for each in shard_map.splits)
+        highest = max(*mapped, *planned, metadata.next_shard - 1)
         recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         ids_lost_until = day_of(recovered_ms) if recovered_ms and not metadata.next_shard else ""
-        return cls(highest, _confirmed_timelines(mapped, restorable), recovered_ms, ids_lost_until)
+        return cls(highest, _confirmed_timelines(mapped, restorable), recovered_ms, ids_lost_until, planned)
 
     def has_shard(self, shard: ShardId, day: str) -> bool:
         """Whether a shard that was archived on `day` is in the map, is being split off, or was abandoned by a recovery."""

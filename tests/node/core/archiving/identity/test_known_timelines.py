@@ -17,7 +17,8 @@ RECOVERED = ClusterMetadata(recoveries=(Recovery(NOW_MS, "operator", "fire", ("n
 
 def test_a_child_is_known_once_its_split_is_planned() -> None:
     assert not KnownHistory.of(MAP, ClusterMetadata()).has_shard(2, TODAY)
-    assert KnownHistory.of(replace(MAP, splits=(Split(1, 5, 2),)), ClusterMetadata()).has_shard(2, TODAY)
+    known = KnownHistory.of(replace(MAP, splits=(Split(1, 5, 2),)), ClusterMetadata())
+    assert (known.has_shard(2, TODAY), known.planned) == (True, {2})
 
 
 def test_a_recovery_explains_the_ids_that_it_skipped() -> None:
