@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from cluster.ids import SYSTEM_SHARD, LogIndex
 from cluster.node.restore.catalog.catalog import Archive, Catalog
 from cluster.node.restore.catalog.source import RestoreSource, earlier_sources, entries_after, older_sources
-from cluster.node.restore.planning.metadata import replay_metadata
+from cluster.node.restore.planning.metadata import SystemDocument, replay_metadata
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 
 Place = tuple[int, int]
@@ -15,15 +16,17 @@ Place = tuple[int, int]
 BEGINNING: Final[Place] = (0, 0)
 
 
-def metadata_after(archive: Archive, catalog: Catalog, place: Place) -> list[ClusterMetadata]:
+def metadata_after(archive: Archive, catalog: Catalog, place: Place, until_ms: float = math.inf) -> list[ClusterMetadata]:
     """Return the archived versions of the metadata after a place in the system shard's log, in order. Raises ArchiveDamaged.
 
     A base stands in for the versions in a gap before it. As with erasures, what a recovery had lost by `place` does not count.
+
+    until_ms: the time of the last version to return.
     """
     versions: list[ClusterMetadata] = []
     for source in _list_sources(catalog):
         if source.place > place:
-            versions += _replay(archive, _reaching_back(catalog, source, place), place)
+            versions += _replay(archive, _reaching_back(catalog, source, place), place, until_ms)
             place = source.place
     return versions
 
@@ -50,12 +53,12 @@ def _reaching_back(catalog: Catalog, source: RestoreSource, place: Place) -> Res
     return each
 
 
-def _replay(archive: Archive, source: RestoreSource, after: Place) -> list[ClusterMetadata]:
+def _replay(archive: Archive, source: RestoreSource, after: Place, until_ms: float) -> list[ClusterMetadata]:
     versions: list[ClusterMetadata] = []
 
-    def note(index: LogIndex, metadata: ClusterMetadata) -> None:
-        if _place_of(source, max(index, _through(source))) > after:
-            versions.append(metadata)
+    def note(index: LogIndex, system: SystemDocument) -> None:
+        if _place_of(source, max(index, _through(source))) > after and system.time_ms <= until_ms:
+            versions.append(system.metadata)
 
     replay_metadata(archive, source, note)
     return versions

@@ -118,11 +118,11 @@ class SystemDocument:
 
 
 def replay_metadata(
-    archive: Archive, source: RestoreSource, seen: Callable[[LogIndex, ClusterMetadata], None] = lambda *_: None
+    archive: Archive, source: RestoreSource, seen: Callable[[LogIndex, SystemDocument], None] = lambda *_: None
 ) -> SystemDocument:
     """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map.
 
-    seen: called with the metadata in the base, and after each entry.
+    seen: called with the document as it is in the base, and after each entry.
     """
     engine = MemoryEngine()
     loader = BundleLoader()
@@ -147,8 +147,10 @@ def replay_metadata(
     applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(source.point))
 
     system = SystemDocument(cache.get(SYSTEM_SPACE, SYSTEM_KEY))
+    if source.base is not None:
+        system.time_ms = source.base.end.now_ms
     system.note(archive, None)
-    seen(source.point, system.metadata)
+    seen(source.point, system)
     for segment in source.entries:
         for run in archive.entries(segment):
             for offset, payload in enumerate(run.payloads):
@@ -157,12 +159,12 @@ def replay_metadata(
                     before = system.metadata.shard_map
                     applier.apply(index, payload, None, turn, 0.0)
                     system.note(archive, before)
-                    seen(index, system.metadata)
+                    system.time_ms = max(system.time_ms, applier.now_ms)
+                    seen(index, system)
                 else:
                     cache.pass_recoveries(source.lineage.until(index))
             engine.write(turn.take().batch)
 
-    system.time_ms = max(applier.now_ms, source.base.end.now_ms if source.base is not None else 0)
     if system.metadata.shard_map is None:
         raise SourceMissing.of(SYSTEM_SHARD, "the archive ends before the cluster had a shard map")
     return system

@@ -95,6 +95,27 @@ def test_a_deleted_space_returns_without_its_owners_and_stays_closed_to_other_sp
     assert change(request, metadata.current, "olga@staff", 0).access.owners == {}
 
 
+def test_a_space_that_was_deleted_behind_a_gap_returns_only_for_an_earlier_time():
+    """The other shards are restored beyond the gap, so they have purged its documents."""
+    store, _ = founded()
+    with_operator(store)
+    tell(store, do="add_authority", name="lost")
+    gap = read_catalog(archive_of(store)).timelines[SYSTEM_SHARD, 0].chain(None)[-1].name
+    tell(store, do="add_authority", name="later")
+    before_ms = store.world.wall_ms - 100
+    tell(store, "delete_space", space="tally")
+    after_ms = store.world.wall_ms - 100
+    tell(store, do="revoke", **EVE)
+    del store.objects[gap]
+
+    for target_ms in (before_ms, after_ms, math.inf):
+        plan = plan_restore(archive_of(store), target_ms, before_gaps=True, skip_unreadable=True)
+        found = [each.name for each in plan.metadata.spaces], plan.removals.undeleted, plan.metadata.deleted_spaces
+        assert found == ((["tally"], {"tally"}, ()) if target_ms == before_ms else ([], set(), ("tally",)))
+    after = restored(store, before_gaps=True, skip_unreadable=True)
+    assert after.client().insist(Kind.READ, "a").failure.reason == "UNKNOWN_SPACE"
+
+
 @pytest.mark.parametrize(
     ("later", "keys", "fetched"),
     [
