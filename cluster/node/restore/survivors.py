@@ -11,7 +11,7 @@ from functools import partial
 from itertools import chain, pairwise
 
 from cluster.errors import ArchiveDamaged, StorageDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.node.restore.catalog.catalog import Archive, Catalog, read_catalog, sound
 from cluster.node.restore.catalog.dependencies import Load, MissingObjects
 from cluster.node.restore.catalog.fallback import bases_to_exclude
@@ -35,7 +35,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import decode_head
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shard.recovery.plan import Origin, RecoveryPlan, ShardRecovery, StaleEnd
-from cluster.shard.recovery.surveys import UNKNOWN_TERM, ArchivedHistory, DocumentEntry, SurvivingReplica
+from cluster.shard.recovery.surveys import NO_GAP, UNKNOWN_TERM, ArchivedHistory, DocumentEntry, SurvivingReplica
 from cluster.shard.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
@@ -307,12 +307,17 @@ class ArchiveSource:
         except ArchiveDamaged:  # a corrupt marker must not block a recovery, and its name suffices for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 
+    @property
+    def logged_erasures(self) -> dict[ErasureMarkerName, Erasure]:
+        """The erasures in the archived log. Unlike a marker, each names its document and says what was erased."""
+        return logged_erasures(self._catalog.timelines)
+
     def repeatable_erasures(self, plan: RecoveryPlan, lost: Iterable[ErasureMarkerName]) -> dict[ErasureMarkerName, Erasure]:
         """Return those of the lost erasures whose documents the log names, and the plan certainly keeps in an earlier state.
 
         In any other state, the key may belong to a document that was created afterward.
         """
-        logged = logged_erasures(self._catalog.timelines)
+        logged = self.logged_erasures
         orders = [each for each in plan.shards if each.origin is not Origin.NOTHING and not each.halted_at]
 
         def follows_source(note: ErasureMarkerName) -> bool:
@@ -321,6 +326,27 @@ class ArchiveSource:
             return any(end < (note.timeline, note.entry) for end in ends)
 
         return {note: logged[note] for note in sorted(lost) if note in logged and follows_source(note)}
+
+    def erased_in_history_gaps(self, plan: RecoveryPlan) -> list[DocumentId]:
+        """Return the documents whose last erasure is in the history gap of their source. Raises Unavailable.
+
+        Their checkpoints reflect the erasure, but only its history row would delete the earlier rows, or keep those of a
+        retired copy out.
+        """
+        orders = [each for each in plan.shards if each.history_gap != NO_GAP and not each.halted_at]
+        if not orders:
+            return []
+        markers = set(self.archive.names(ERASED))  # a rejected erasure has none
+        logged = {note: each for note, each in self.logged_erasures.items() if str(note) in markers}
+        last = {logged[note].document: note for note in sorted(logged, key=lambda note: (note.timeline, note.entry))}
+
+        def is_in_gap(order: ShardRecovery, document: DocumentId, note: ErasureMarkerName) -> bool:
+            after, through = order.history_gap
+            is_inherited = note.timeline < order.from_timeline and note.entry < order.recovered
+            is_of_source = note.timeline == order.from_timeline or is_inherited
+            return is_of_source and after < note.entry <= through and order.start <= key_hash(*document) < order.end
+
+        return [document for document, note in last.items() if any(is_in_gap(each, document, note) for each in orders)]
 
     def later_metadata(self, plan: RecoveryPlan) -> ClusterMetadata | None:
         """Return the metadata at the end of the archive, if that lies beyond the system shard that a plan recovers."""

@@ -96,7 +96,7 @@ def _warned_of_history_gap(order: ShardRecovery) -> ShardRecovery:
         return order
     return order.with_warning(
         f"the source on {order.source} has not received all command history of entries {after + 1} to {last}: it may be lost "
-        "even if another survivor has it, and any erasures among those entries must be repeated"
+        "even if another survivor has it, and any erasures among those entries must be repeated unless the archive has them"
     )
 
 

@@ -1,5 +1,7 @@
 """The last step of `moot shards recover`: repeats the erasures that the archive has after the end of a recovered log.
 
+An erasure in the history gap of a source is repeated too, but only for the history, because the checkpoint reflects it.
+
 A resumed run cannot find them again, because their shards have a quorum. The survivors therefore store the list.
 
 Invariant: a document that was created after the recovery is never erased, however long the list has been stored.
@@ -14,7 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.errors import Applied, ClusterError, Unavailable, UnknownDocument
+from cluster.errors import Applied, ClusterError, Unavailable, UnknownDocument, UnknownSpace
 from cluster.ids import DocumentId
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
@@ -58,7 +60,8 @@ async def is_key_reused(survivors: Mapping[str, NodeRoute], erasure: PendingEras
     answers = await ask_all(survivors, "InspectDocument", timeout_s=ERASE_TIMEOUT_S, document=document, with_record=True)
     copies = [each for each in answers.values() if not isinstance(each, ClusterError)]
     if not copies:
-        raise Unavailable(f"no survivor can read {erasure.document}")
+        unknown = (each for each in answers.values() if isinstance(each, UnknownSpace))
+        raise next(unknown, Unavailable(f"no survivor can read {erasure.document}"))
     epochs = [decode_record(each.record).created_epoch for each in copies if each.exists and not each.deleted]
     return any(epoch // EPOCHS_SKIPPED >= erasure.timeline for epoch in epochs)
 

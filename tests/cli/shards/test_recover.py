@@ -14,6 +14,7 @@ from cluster.cli.shards.recovery_archive import ArchiveSettings, configured_arch
 from cluster.errors import Applied, Unavailable, UnknownDocument
 from cluster.foundation.command_errors import CommandFailed, Exit
 from cluster.ids import DocumentId
+from cluster.shard.archive.erasure_markers import ErasureMarkerName
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.tools.admin.recovery import Recovery
 from cluster.tools.admin.recovery_erasures import PendingErasure
@@ -161,6 +162,7 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     assert done.json["error"]["reason"] == "NOT_DONE"
     assert "shard 1: n1 has halted at entry 2" in done.err
     assert "later entries are lost" in done.err
+    assert "files of more than 256 KiB that only the lost nodes had are lost" in done.err
 
 
 @pytest.fixture
@@ -267,6 +269,21 @@ async def test_lost_erasures_are_repeated_or_named(node: ScriptedNode, tmp_path,
     assert erased == [("a", False), ("b", False), ("c", False), ("d", True)]
     assert done.code == (Exit.NO if last else Exit.DONE)
     assert ("not be erased: the history of chat/d" in done.out) == bool(last)
+
+
+async def test_the_plan_names_the_lost_erasures_that_it_can_and_counts_the_others(pair, tmp_path, monkeypatch) -> None:
+    plan = Recovery.plan
+
+    async def losing(work, **options):
+        work.unrepeatable_erasures = [PendingErasure(DocumentId("chat", "ann"), False, 1)]
+        work.pending_erasures = [PendingErasure(DocumentId("chat", "lobby"), True, 1)]
+        work.unnamed_erasures = [ErasureMarkerName(1, 0, 9, 0)]
+        return await plan(work, **options)
+
+    monkeypatch.setattr(Recovery, "plan", losing)
+    done = await typed(pair[0], tmp_path, *RECOVER, "--dry-run")
+    for told in ("erasure of chat/ann, and cannot repeat it", "later history too", "shard 1: the plan loses 1 erasure"):
+        assert told in done.err
 
 
 async def test_a_node_of_another_cluster_is_not_a_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:

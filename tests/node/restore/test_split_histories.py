@@ -12,6 +12,7 @@ from cluster.foundation.session.operations import Kind
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.node.restore.catalog.catalog import Archive, read_catalog
 from cluster.node.restore.restore import plan_restore
+from cluster.node.restore.survivors import ArchiveSource
 from cluster.shard import apply_loop
 from cluster.shard.archive.bases import encode_end
 from cluster.shard.archive.names import BASES, ERASED, LOGS
@@ -277,6 +278,28 @@ def test_a_resumed_recovery_repeats_the_erasures_once_and_spares_a_new_document(
         run_command(work.repeat_erasures(steps.append), world.run)
     assert [call.args[1].subject for call in erase.call_args_list] == ([] if is_reused else [f"tally/{HIGH}"])
     assert ["its key has a new document" in step for step in steps] == [is_reused]
+
+
+def test_a_recovery_finishes_its_erasures_although_their_space_is_deleted() -> None:
+    cluster = with_erasure_after_a_gap()
+    world = cluster.world
+    recover(world, "n2", "n3", store=cluster.store)
+    world.run(1_000)
+    world.tell_system_at("n1", "delete_space", {"space": "tally"})
+    world.run(500)
+    work = command(world, "n2", "n3")
+    run_command(work.plan(), world.run)
+    steps = []
+    run_command(work.repeat_erasures(steps.append), world.run)
+    assert (steps, work.pending_erasures) == ([f"tally/{HIGH} is deleted with its space"], [])
+
+
+def test_a_recovery_names_an_erasure_that_it_can_neither_keep_nor_repeat(monkeypatch) -> None:
+    cluster = with_erasure_after_a_gap()
+    monkeypatch.setattr(ArchiveSource, "repeatable_erasures", lambda *_: {})  # as for a halted source
+    work = command(cluster.world, "n2", "n3", store=cluster.store)
+    run_command(work.plan(), cluster.world.run)
+    assert [each.subject for each in work.unrepeatable_erasures] == [f"tally/{HIGH}"]
 
 
 def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.shard.apply.cold_storage import offload_command, reload_command
@@ -54,6 +56,16 @@ def test_a_replica_that_skips_the_erasure_learns_of_it_from_the_history() -> Non
     get(away, history_of(parts))
     assert not holds_secret(away)
     assert history_of(away) == history_of(parts)
+
+
+@pytest.mark.xfail(reason="docs/internals/known-faults.md")
+def test_a_retired_copy_supplies_nothing_older_than_an_erasure_whose_row_is_lost() -> None:
+    retired, parts = with_forgotten_secret(), with_forgotten_secret()
+    parts.apply(erase(parts, history=True))
+    parts.history.delete(batch := Batch(), A)
+    parts.engine.write(batch)
+    get(parts, history_of(retired))
+    assert not holds_secret(parts)
 
 
 def test_a_replica_learns_of_an_erasure_from_one_that_froze_and_erased_at_an_earlier_position() -> None:
