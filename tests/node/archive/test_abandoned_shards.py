@@ -8,10 +8,10 @@ from cluster.node.restore.catalog.catalog import Archive
 from cluster.node.restore.restore import plan_restore
 from cluster.shard.archive.logs import decode_log
 from cluster.shard.archive.names import BASES, DAY_MS, ERASED, LOGS
-from tests.node.archive.test_retention_generated import Folder
 from tests.node.core.recoveries import recover
 from tests.node.core.replicas.losses import lose
 from tests.node.core.replicas.moved_child import CHILD
+from tests.node.restore.catalog.buckets import Folder
 from tests.node.restore.split_cluster import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
 
 pytestmark = pytest.mark.slow

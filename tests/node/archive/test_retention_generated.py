@@ -19,24 +19,11 @@ from cluster.shard.archive.names import DAY_MS, BaseName, log_name
 from cluster.shard.map.hashing import HASH_SPACE
 from cluster.shard.map.map import Split
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
-from tests.node.restore.catalog.buckets import CLUSTER, NOON_MS, Bucket
+from tests.node.restore.catalog.buckets import CLUSTER, NOON_MS, Folder
 
 pytestmark = pytest.mark.slow
 
 DAYS, KEPT = 14, 3
-
-
-class Folder(Bucket):
-    """The methods of `ObjectStore` that retention uses."""
-
-    def folders(self, folder: str) -> list[str]:
-        return sorted({folder + name.removeprefix(folder).partition("/")[0] + "/" for name in self.names(folder)})
-
-    def pages(self, prefix: str) -> list[list[str]]:
-        return [self.names(prefix)]
-
-    def start(self, name: str, size: int) -> bytes:
-        return self.read(name)[:size]
 
 
 @dataclass

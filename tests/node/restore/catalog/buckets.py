@@ -86,3 +86,16 @@ class Bucket:
 
     def missing(self, shard: int = 1) -> str:
         return self.catalog().sources()[1][ShardId(shard)]
+
+
+class Folder(Bucket):
+    """The methods of `ObjectStore` that retention uses."""
+
+    def folders(self, folder: str) -> list[str]:
+        return sorted({folder + name.removeprefix(folder).partition("/")[0] + "/" for name in self.names(folder)})
+
+    def pages(self, prefix: str) -> list[list[str]]:
+        return [self.names(prefix)]
+
+    def start(self, name: str, size: int) -> bytes:
+        return self.read(name)[:size]
