@@ -162,7 +162,7 @@ WITHOUT_AUTHOR_CODE: Final = {
     "command:SHELVE command:UNSHELVE operation:EXPORT": "copies a stored state",
     "command:ERASE operation:ERASE command:PURGE command:FORGET": "removes data",
     "command:DISMISS operation:DISMISS": "removes the record of a failure",
-    "command:RENEW command:EXPIRE": "expiry has no hook, and bypasses @on.delete",
+    "command:RENEW operation:RENEW command:EXPIRE": "expiry has no hook, and bypasses @on.delete",
     "operation:WORK": "leases open asks",
     "read.policy_of": "names a policy, which its own document runs as `read.policy`",
     "operation:CONTROL": "an operator's call",

@@ -29,6 +29,8 @@ class Obstacle(enum.Enum):
     """The remote policies have not decided on the operation's principal."""
     UPGRADE = enum.auto()
     """It must be upgraded first. For a query, the scan that computes an aggregate must end."""
+    RENEWAL = enum.auto()
+    """The restart of its idle period must be logged first."""
     CREATION = enum.auto()
     """It does not exist, but its first use may create it."""
     TURN = enum.auto()

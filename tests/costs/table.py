@@ -11,6 +11,7 @@ from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.proposals.remote_policies.task import RemotePolicyTask
+from cluster.shard.proposals.renewal_waits import RenewalWaits
 from tests.costs import scenarios
 from tests.costs.contents import Size
 from tests.costs.scenarios import PAGE, SUBJECT
@@ -184,6 +185,7 @@ UNMEASURED = {
         "ThawDocument",
     ),
     "they exist for chaos tests": ("CauseFault", "SetDocumentSpeed"),
+    "it reads no storage, and knows only the operations that wait": (RenewalWaits,),
     "it reads one chunk by its key": ("ExportFile",),
 }
 """The admin methods that have no scenario, by reason."""

@@ -11,6 +11,7 @@ import pytest
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied
+from cluster.shard.proposals.expiry import UNLOGGED_MS
 from cluster.shard.storage.engine import Family
 from cluster.simulate import Simulation
 from tests.seeds import seeds
@@ -158,7 +159,7 @@ def test_viewers_cost_two_commands_however_long_they_stay(room: Simulation) -> N
     assert [row["kind"] for row in room.history()["commands"]].count("renew") == 2
 
 
-def test_restarts_neither_shorten_nor_extend_a_long_period(define: Define) -> None:
+def test_restarts_do_not_shorten_a_long_period_and_extend_it_only_by_seconds(define: Define) -> None:
     room = define(ROOM.replace("hours=1", "hours=9")).Room.simulate()
     ann = room.visitor("ann@acme")
     ann.watch()
@@ -166,7 +167,7 @@ def test_restarts_neither_shorten_nor_extend_a_long_period(define: Define) -> No
     room.node.restart()  # the viewer never returns
     room.advance(7 * HOUR)
     room.node.restart()
-    assert_ends_after(room, 2 * HOUR)
+    assert_ends_after(room, 2 * HOUR + timedelta(milliseconds=UNLOGGED_MS))
 
 
 def test_a_period_that_ends_while_the_leader_cannot_act_restarts(room: Simulation) -> None:

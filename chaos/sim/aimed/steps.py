@@ -85,7 +85,7 @@ _ENTRY_HEADER_BYTES: Final = keys.CHECKSUM_BYTES + 8
 STEPS: Final = (
     *[f"{verb}_{name}" for name in _MESSAGES.values() for verb in ("sent", "received")],
     *[f"{verb}_{name}_{flag}" for kind, name in _MESSAGES.items() for flag in _FLAGS[kind] for verb in ("sent", "received")],
-    *[f"submitted_{kind.name.lower()}" for kind in Kind],
+    *[f"submitted_{kind.name.lower()}" for kind in Kind if kind is not Kind.RENEW],  # no client sends it
     *[f"{verb}_{name}" for name in _COMMANDS for verb in ("appended", "applied")],
     *[f"appended_{name}" for name in _OTHER_ENTRIES.values()],
     *[f"{verb}_{name}" for name in _VALUES.values() for verb in ("stored", "deleted")],

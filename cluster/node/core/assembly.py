@@ -308,6 +308,7 @@ def _open_context(
         traces=shared.services.traces,
         chains=shared.applier.chains,
         cache_budget=shared.cache_budget,
+        unlogged_reads=shared.reader.unlogged,
         liveness=opener.liveness,
         pacer=Pacer(peers, opener.shared_groups, around.core.heartbeat_ms, around.core.election_timeout_ms),
         replicas=_open_replicas(records, opener.open, around.engine, now_ms),

@@ -28,6 +28,7 @@ from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.replica import ShardReplica
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.scheduling.stateless_gates import StatelessGates
+from cluster.shard.waiting.unlogged_reads import UnloggedReads
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -78,6 +79,7 @@ class CoreContext:
     traces: Traces
     chains: MessageChains
     cache_budget: CacheBudget
+    unlogged_reads: UnloggedReads
 
     ring_pause_ms: InitVar[float]
     cluster_ahead_ms: InitVar[int]

@@ -10,6 +10,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.proposals.cold_storage import await_reloads
 from cluster.shard.proposals.link_guard import await_links
 from cluster.shard.proposals.remote_policies.task import await_verdicts
+from cluster.shard.proposals.renewal_waits import await_renewals
 from cluster.shard.waiting.set_aside import SetAside
 from cluster.shard.waiting.watches import Waiting
 
@@ -20,6 +21,7 @@ RECEIVERS: Final[dict[Obstacle, Callable[[ShardReplica, list[Waiting], ReadyBuil
     Obstacle.COLD: await_reloads,
     Obstacle.LINKS: await_links,
     Obstacle.VERDICTS: await_verdicts,
+    Obstacle.RENEWAL: await_renewals,
 }
 
 

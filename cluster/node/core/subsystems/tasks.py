@@ -18,6 +18,7 @@ from cluster.node.core.retention.history import HistoryRetention
 from cluster.node.core.retention.log_age import LogRetention
 from cluster.node.core.retention.log_budget import LogBudget
 from cluster.node.core.retention.purger import Purger
+from cluster.node.core.retention.read_reports import ReadReports
 from cluster.node.core.subsystems.clients import ClientSide
 from cluster.node.core.subsystems.code import CodeDistribution
 from cluster.node.core.subsystems.disk import DiskPressure
@@ -87,6 +88,7 @@ class BackgroundTasks:
         )
 
         self.after: tuple[BackgroundTask, ...] = (
+            ReadReports(context, clients.streams),
             clients.streams,
             clients.routes.unreachable_leaders,
             code.compilations,

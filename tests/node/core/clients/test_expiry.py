@@ -18,7 +18,8 @@ from cluster.node.core.config import CoreConfig
 from cluster.shard.log_size import OUTLINE_MARKS
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.proposals import expiry
+from cluster.shard.proposals import alarms, expiry
+from cluster.shard.proposals.renewal_waits import WAIT_MS, RenewalWaits
 from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shard.storage.engine import Family
 from tests.node.core.alarm_cluster import AnyLoader
@@ -112,15 +113,101 @@ def test_reads_that_a_follower_serves_keep_their_document_although_it_is_evicted
     assert_ends_after_a_period(world, client)
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="see docs/internals/known-faults.md")
-def test_a_read_during_a_failover_keeps_its_document(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(expiry, "SETTLING_MS", 0)  # as if the period were much longer than an hour
+@pytest.fixture
+def long_period(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `PERIOD_MS` stand for much more than an hour."""
+    monkeypatch.setattr(expiry, "SETTLING_MS", 0)
+    monkeypatch.setattr(expiry, "UNLOGGED_MS", 500)
+
+
+def idle_room(idle_ms: float = 0.3 * PERIOD_MS) -> tuple[World, Client]:
     world, client = started()
     client.result(Kind.CREATE, "room", space=SPACE)
-    world.run(0.3 * PERIOD_MS)
+    world.run(idle_ms)
+    return world, client
+
+
+def assert_is_kept_for_a_period(world: World, client: Client, used_ms: float) -> None:
+    world.run(used_ms + PERIOD_MS - 100 - world.now_ms)
+    assert listed(client) == 1
+    world.run(PERIOD_MS)
+    assert listed(client) == 0
+    assert not any(node.core.context.unlogged_reads.read_ms for node in world.holders(SHARD))
+
+
+@pytest.mark.usefixtures("long_period")
+def test_a_read_during_a_failover_keeps_its_document() -> None:
+    world, client = idle_room()
     client.result(Kind.READ, "room", consistency=Consistency.ANY, space=SPACE)
     world.leader_of(SHARD).crash()
-    assert_ends_after_a_period(world, client)
+    assert_is_kept_for_a_period(world, client, world.now_ms)
+
+
+@pytest.mark.usefixtures("long_period")
+@pytest.mark.parametrize(
+    ("kind", "consistency", "idle_ms"),
+    [
+        (Kind.READ, Consistency.LINEARIZABLE, 3_000),
+        (Kind.READ, Consistency.LINEARIZABLE, 400),
+        (Kind.READ, Consistency.ANY, 3_000),
+        (Kind.WATCH, Consistency.LINEARIZABLE, 3_000),
+    ],
+)
+def test_a_use_survives_the_only_node_that_saw_it(kind: Kind, consistency: Consistency, idle_ms: float) -> None:
+    world, client = idle_room(idle_ms)
+    leader = world.leader_of(SHARD)
+    world.client(leader.name).result(kind, "room", consistency=consistency, space=SPACE)
+    world.cut_off(leader.name)
+    leader.crash()
+    assert_is_kept_for_a_period(world, client, world.now_ms)
+
+
+@pytest.mark.usefixtures("long_period")
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_node_without_a_quorum_serves_a_stale_read_and_reports_it_later(at_leader: bool) -> None:
+    world, client = idle_room()
+    if at_leader:
+        client = world.client(world.leader_of(SHARD).name)
+    world.cut_off(client.node.name)
+    used_ms = world.now_ms
+    assert client.insist(Kind.READ, "room", consistency=Consistency.ANY, space=SPACE).failure is None
+    world.run(0.3 * PERIOD_MS)
+    world.reconnect()
+    assert_is_kept_for_a_period(world, client, used_ms)
+
+
+@pytest.mark.usefixtures("long_period")
+def test_only_the_first_read_after_a_pause_waits_for_the_log() -> None:
+    world, _ = idle_room(100)
+    leader = world.leader_of(SHARD)
+    client, replica = world.client(leader.name), leader.core.replicas[SHARD]
+    for _ in range(10):
+        client.result(Kind.READ, "room", space=SPACE)
+        world.run(300)
+    assert replica.leader_tasks.find(RenewalWaits) is None
+
+    world.run(0.3 * PERIOD_MS)
+    applied, began_ms = replica.applied, world.now_ms
+    client.result(Kind.READ, "room", space=SPACE)
+    assert replica.applied == applied + 1
+    assert world.now_ms < began_ms + WAIT_MS / 10
+
+
+@pytest.mark.usefixtures("long_period")
+def test_a_renewal_that_is_held_up_delays_one_read_and_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, client = idle_room()
+    with monkeypatch.context() as blocked:
+        blocked.setattr(alarms, "BACKLOG_MAX", 0)
+        began_ms = world.now_ms
+        for _ in range(3):
+            client.result(Kind.READ, "room", space=SPACE)
+        used_ms = world.now_ms
+        assert WAIT_MS <= used_ms - began_ms < 2 * WAIT_MS
+        leader = world.leader_of(SHARD)
+        world.cut_off(leader.name)
+        world.run_until(lambda: world.settled_without(leader))
+        world.reconnect()
+    assert_is_kept_for_a_period(world, client, used_ms)
 
 
 @pytest.mark.parametrize("leader_survives", [False, True])
