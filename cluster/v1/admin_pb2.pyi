@@ -763,8 +763,9 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackgroundUpgrade]:
-        """The upgrades of idle documents that queries have started, in the shards that this node leads. A finished one is listed
-        for as long as its space is queried. Empty unless the caller is an observer.
+        """The upgrades of idle documents that queries have started, in the shards that this node leads. A shard is listed for as
+        long as its space is queried, even with nothing to upgrade. An unlisted shard may be unfinished. Empty unless the caller
+        is an observer.
         """
 
     @_builtins.property

@@ -64,7 +64,8 @@ async def start_upgrades(live: LiveCluster, client: Client) -> None:
     async def has_advanced() -> bool:
         return await _count_upgraded(client) > before
 
-    if (await live.ask(live.nodes[0], "GetStatus")).upgrades:
+    status = await live.ask(live.nodes[0], "GetStatus")
+    if any(each.space == SPACE for each in status.upgrades):
         raise RunFailed("documents were upgraded while the neighbours were measured alone")
     before = await _count_upgraded(client)
     await until(has_advanced, "the upgrades have started")

@@ -18,7 +18,7 @@ from cluster.errors import ClusterError
 from cluster.foundation.command_errors import WrongUsage
 from cluster.foundation.humanize import counted
 from cluster.foundation.session.operations import Counted, Found
-from cluster.tools.rpc.progress import describe, unfinished_upgrades
+from cluster.tools.rpc.progress import describe_upgrade, unfinished_upgrades
 
 Follow = Annotated[bool, typer.Option("--watch", help="Print the result again after each change, until Ctrl-C.")]
 OUTDATED: Final = "some documents do not have the newest code yet, or have a stale link: retry later"
@@ -93,7 +93,7 @@ async def _say_progress(cluster: Cluster, name: str, found: Counted | Found) -> 
         answers = await cluster.ask_all("GetStatus")
         for row in unfinished_upgrades(each for each in answers.values() if not isinstance(each, ClusterError)):
             if row["space"] == name:
-                say(f"upgraded in the background: {describe(row['progress'], 'document')}", "yellow")
+                say(f"upgraded in the background: {describe_upgrade(row)}", "yellow")
 
 
 @command

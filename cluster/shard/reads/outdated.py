@@ -221,17 +221,15 @@ class OutdatedDocuments:
         if self._batch:
             self._scheduler.start_measuring(self._space.name)
 
-    def progress(self) -> UpgradeProgress | None:
-        """Return the progress, or None if no document was outdated. It reads one total per code version, and no document.
+    def progress(self) -> UpgradeProgress:
+        """Return the progress. It reads one total per code version, and no document.
 
         Documents that keep their code, such as frozen ones, count as outdated until the search has ended.
         """
-        were_outdated = self._count_outdated(self._census)
-        if not were_outdated:
-            return None
         if not self:
             return UpgradeProgress(self._census.total(), self._census.total(), 0.0)
 
+        were_outdated = self._count_outdated(self._census)
         census = self._store.census(self._cache.interval[1]).codes
         outdated = self._count_outdated(census)
         remaining_ms = None

@@ -33,10 +33,29 @@ def describe(progress: Row, one: str, many: str = "") -> str:
 
 
 def unfinished_upgrades(statuses: Iterable[Any]) -> list[Row]:
-    """Merge the `upgrades` of the nodes' GetStatus responses into one row for each space that has outdated documents."""
-    parts: dict[str, list[Row]] = {}
+    """Merge the `upgrades` of the nodes' GetStatus responses into one row for each space that has outdated documents.
+
+    Only a leader that has been queried lately reports its shard. Unless all do, `progress` is None, and `outdated` is a lower
+    bound. For the same reason, a space without a row may be unfinished: only the `complete` of a query can tell.
+    """
+    shards = 0
+    parts: dict[str, dict[int, Row]] = {}
     for status in statuses:
+        shards = max(shards, status.shards_total - 1)  # the system shard has no spaces
         for each in status.upgrades:
-            parts.setdefault(each.space, []).append(row_of(each.progress))
-    merged = {space: combine(parts[space]) for space in sorted(parts)}
-    return [{"space": space, "progress": each} for space, each in merged.items() if each and each["done"] < each["total"]]
+            parts.setdefault(each.space, {})[each.shard_id] = row_of(each.progress)
+
+    rows = []
+    for space, by_shard in sorted(parts.items()):
+        outdated = sum(part["total"] - part["done"] for part in by_shard.values())
+        progress = combine(by_shard.values()) if len(by_shard) >= shards else None
+        if outdated:
+            rows.append({"space": space, "outdated": outdated, "progress": progress})
+    return rows
+
+
+def describe_upgrade(row: Row) -> str:
+    """Return a phrase for a row of `unfinished_upgrades`."""
+    if row["progress"] is None:
+        return f"at least {counted(row['outdated'], 'document')} left; some shards report only after the next query"
+    return describe(row["progress"], "document")

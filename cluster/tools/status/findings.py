@@ -9,7 +9,7 @@ from cluster.documents.stored_formats.releases import MUST_BE_DEPLOYED
 from cluster.foundation.humanize import counted, duration, moment, natural_order, numbers, size
 from cluster.foundation.suggestions import moot
 from cluster.ids import SYSTEM_SHARD, NodeId
-from cluster.tools.rpc.progress import combine, describe
+from cluster.tools.rpc.progress import combine, describe, describe_upgrade
 from cluster.tools.status import divergences, incomplete_replicas, lost_code
 from cluster.tools.status.archive_findings import archive_findings
 from cluster.tools.status.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
@@ -170,7 +170,7 @@ def _background_work(data: dict[str, Any]) -> Iterator[Finding]:
         text = f"{node} is building the indexes of {numbers(sorted(row['shard'] for row in builds))}: {state}"
         yield finding("note", "index_builds", text, "before you restart another node: moot status --wait-healthy")
     for row in data.get("upgrades", ()):
-        state = describe(row["progress"], "document")
+        state = describe_upgrade(row)
         yield finding("note", "upgrades", f"{row['space']} is being upgraded, so its queries are incomplete: {state}")
 
 

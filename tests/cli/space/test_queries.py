@@ -47,11 +47,15 @@ def test_a_watch_of_an_aggregate_refuses_an_index_and_a_needless_scope(cluster, 
 def test_an_incomplete_query_shows_the_progress_of_the_upgrade_if_it_can(cluster):
     parts = [("games", 10, 40, 9_000), ("games", 60, 60, 0), ("other", 1, 2, 5)]
     upgrades = [
-        {"space": space, "progress": dict(zip(("done", "total", "remaining_ms"), rest, strict=True))} for space, *rest in parts
+        {"space": space, "shard_id": shard, "progress": dict(zip(("done", "total", "remaining_ms"), rest, strict=True))}
+        for shard, (space, *rest) in enumerate(parts, 1)
     ]
     cluster.aggregate = returning(Counted(False, 3, 0, {}))
-    cluster.answers["GetStatus"]["upgrades"] = upgrades
+    cluster.answers["GetStatus"].update(upgrades=upgrades, shards_total=3)
     assert cluster.moot("space aggregate games Board").out.endswith("background: 70 of 100 documents, about 9.0 s left\n")
+
+    cluster.answers["GetStatus"]["shards_total"] = 4
+    assert "background: at least 30 documents left;" in cluster.moot("space aggregate games Board").out
 
     cluster.answers["GetStatus"] = PermissionDenied("only for observers")
     done = cluster.moot("space aggregate games Board")

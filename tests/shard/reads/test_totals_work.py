@@ -413,7 +413,7 @@ def test_turns_that_were_booked_on_an_idle_node_are_booked_again_once_it_has_cli
 def test_the_progress_of_upgrades_has_their_total_and_the_time_left():
     leader = Leader("abcd")
     leader.count()
-    assert leader.totals.upgrade_progress() == {}
+    assert leader.totals.upgrade_progress() == {"tally": (4, 4, 0)}
 
     leader.deploy(DOUBLED)
     leader.count()
