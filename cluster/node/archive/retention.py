@@ -193,9 +193,8 @@ def judge_objects(
         if parts is None or needed.has_log(parts):
             kept.append(parts)
             if parts is None or needed.has_log(part for part in parts if part.shard in known.timelines):
-                needed = needed.with_log_of(
-                    day
-                )  # no restore in the period replays an abandoned shard's log, so that keeps no files
+                # An abandoned shard's log keeps no files, because no restore in the period replays it.
+                needed = needed.with_log_of(day)
         else:
             logs.append(name)
         yield name, False
