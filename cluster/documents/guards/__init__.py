@@ -4,5 +4,6 @@ origins.py        finds the policies that guard a stored value, its copies, and 
 result_types.py   determines which results of a class can hold guarded values
 screening.py      withholds guarded values from the JSON form of a result
 results.py        screens the results of handlers and the requests of asks
-earlier_state.py  the state before the last writes of a command, in which the policy of an event must admit a viewer
+moments.py        when a command copied or removed a guarded value, and the row as it was then
+earlier_state.py  rebuilds the state before the last writes of a command, for the policies that must admit a principal in it
 """

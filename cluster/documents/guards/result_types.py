@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.documents.api.document import anyone
 from cluster.documents.guards.origins import FieldGuard, Origins
-from cluster.documents.state import FieldSpec, StateType
+from cluster.documents.state import FieldSpec, StateRoot, StateType
 from cluster.documents.state.record_redaction import Policy
 from cluster.documents.state.types import OptionalType
 from cluster.documents.state.values.dicts import DictType
@@ -65,9 +65,9 @@ class Guards:
         """Whether any stored value is guarded."""
         return bool(self.fields or self._in_records)
 
-    def origins(self, *, may_write: bool = False) -> Origins:
-        """Return the tracker for a new command or read."""
-        return Origins(self.fields, self._private, may_write=may_write)
+    def origins(self, written: StateRoot | None = None) -> Origins:
+        """Return the tracker for a new read, or for a command that writes to this state."""
+        return Origins(self.fields, self._private, written)
 
     def screen_of(self, result: StateType) -> Screen | None:
         """Return what a result of this type needs, or None if it cannot hold a guarded value."""

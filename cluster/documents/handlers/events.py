@@ -8,8 +8,8 @@
 An event is published only if its command succeeds. It is encoded as JSON immediately, so later changes to the object have no
 effect. The gate, the policy `to` and the policies of the stored values in the event must admit a viewer both right after the
 command and at delivery. All but the gate must also admit the viewer at the `emit`, with the rows as they were then. That state
-is rebuilt only if the command then wrote what a policy reads. `to` receives a copy of the event object, because the JSON omits
-some data, such as a Blob's bytes.
+is rebuilt only if the command then wrote what a policy reads. A value that was copied or removed before the `emit` needs its
+policies at that moment too. `to` receives a copy of the event object, because the JSON omits some data, such as a Blob's bytes.
 
 Invariant: events do not affect the state, the result or the digest chain, so replicas without viewers can ignore them. The
 shard's feed delivers events to viewers.
@@ -18,14 +18,14 @@ shard's feed delivers events to viewers.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.documents.api.document import Document, anyone, is_policy
 from cluster.documents.api.policies import NOBODY
 from cluster.documents.api.policy_signatures import takes_subject, wrong_parameters, wrong_self
-from cluster.documents.guards.earlier_state import EarlierState, current_version
+from cluster.documents.guards.earlier_state import EarlierState, History, current_version
 from cluster.documents.guards.origins import Check
 from cluster.documents.guards.screening import find_guarded
 from cluster.documents.handlers.event_encoding import encode_event
@@ -67,6 +67,7 @@ class _Emitted:
     writes_before: the number of writes that the command had made.
     checks: those of the stored values in the event.
     as_emitted: the same checks, with copies of their rows and records.
+    as_taken: the same for the moments at which values were copied or removed, each with the number of writes before it.
     """
 
     name: str
@@ -78,6 +79,7 @@ class _Emitted:
     writes_before: int
     checks: tuple[Check, ...]
     as_emitted: tuple[Check, ...]
+    as_taken: tuple[tuple[Check, int], ...]
 
 
 def emit(event: Event, to: Callable[..., bool] | None, writes_before: int, *, discloses: bool) -> None:
@@ -114,10 +116,25 @@ def emit(event: Event, to: Callable[..., bool] | None, writes_before: int, *, di
         with uncounted():  # already charged with the body
             shown = event._clone()
     guarded = None if discloses else find_guarded(event)
-    checks = () if guarded is None else tuple(dict.fromkeys(guarded.all_checks()))
+    found = () if guarded is None else tuple(dict.fromkeys(guarded.all_checks()))
+    checks = tuple(dict.fromkeys(check.on(check.subject) for check in found))
     as_emitted = tuple(map(_with_current_version, checks))
+    as_taken = tuple(_as_taken(found))
     name = type(event).__name__
-    METER.emitted = [*emitted, _Emitted(name, body, size, policy, shown, is_bound, writes_before, checks, as_emitted)]
+    METER.emitted = [*emitted, _Emitted(name, body, size, policy, shown, is_bound, writes_before, checks, as_emitted, as_taken)]
+
+
+def _as_taken(checks: Iterable[Check]) -> Iterator[tuple[Check, int]]:
+    """Yield the checks of values that may have left their place, as of the moment at which they were copied or removed."""
+    for check in checks:
+        taken = check.taken
+        if taken is None or taken.is_unchanged:
+            continue
+        try:
+            earlier = check.on(None if check.subject is None else taken.lasting_subject())
+        except LookupError:
+            earlier = Check(NOBODY, "events", None)
+        yield earlier, taken.moment.writes
 
 
 def _with_current_version(check: Check) -> Check:
@@ -134,7 +151,7 @@ def take(evaluator: Evaluator, specs: Mapping[str, FieldSpec], changes: Changes 
     emitted = METER.emitted
     METER.emitted = []
     writes = [] if changes is None else changes.operations
-    rebuilt: dict[tuple[str, int], Any] = {}
+    history: History | None = None
     emissions = []
     for one in emitted:
         to = None
@@ -147,13 +164,24 @@ def take(evaluator: Evaluator, specs: Mapping[str, FieldSpec], changes: Changes 
             emissions.append(Emission(one.name, one.body, None))
             continue
 
-        earlier = None
-        if is_restricted and one.writes_before < len(writes):
-            earlier = EarlierState(specs, writes[one.writes_before :], rebuilt)
+        starts = [(check, start, _HOLDS_HIDDEN) for check, start in one.as_taken]
+        if one.writes_before < len(writes):
+            at_emit = one.as_emitted if to is None else (to, *one.as_emitted)
+            starts += [(check, one.writes_before, _ADMITTED_LATE) for check in at_emit]
+        earlier = []
+        for check, start, why in starts:
+            history = history or History(specs, lambda first: writes[first:], _pay_in_read)
+            earlier.append((check, EarlierState(history, start), why))
         audience = _Audience(evaluator, one, to, earlier)
         admits = audience.admits if is_restricted else None
         emissions.append(Emission(one.name, one.body, admits, audience))
     return emissions
+
+
+def _pay_in_read(steps: int) -> None:
+    """Count the rebuilding of a field toward the steps of the read that causes it, but not toward its limit."""
+    METER.grant(steps)
+    charge(steps)
 
 
 class _Audience:
@@ -161,18 +189,19 @@ class _Audience:
 
     Implements `runtime.Audience`.
 
-    earlier: the state at the `emit`, if the command wrote after it.
+    earlier: the checks that must also pass in an earlier state of the command, each with that state and the report if not.
     """
 
-    __slots__ = ("_admitted_earlier", "_at_emit", "_checks", "_earlier", "_evaluator", "_name", "_revision", "_to")
+    __slots__ = ("_admitted_earlier", "_checks", "_earlier", "_evaluator", "_name", "_revision", "_to")
 
-    def __init__(self, evaluator: Evaluator, event: _Emitted, to: Check | None, earlier: EarlierState | None) -> None:
+    def __init__(
+        self, evaluator: Evaluator, event: _Emitted, to: Check | None, earlier: list[tuple[Check, EarlierState, str]]
+    ) -> None:
         self._evaluator = evaluator
         self._name = event.name
         self._to = to
         self._earlier = earlier
-        self._checks = tuple(dict.fromkeys(event.checks + event.as_emitted))
-        self._at_emit = event.as_emitted if to is None else (to, *event.as_emitted)
+        self._checks = dict.fromkeys(event.checks + event.as_emitted)
         self._revision = evaluator.mark()
         self._admitted_earlier: dict[Principal, bool] = {}
 
@@ -200,17 +229,17 @@ class _Audience:
             evaluator.report_withheld(self._name, _HOLDS_HIDDEN)
             return False
 
-        earlier = self._earlier
-        if earlier is None:
+        if not self._earlier:
             return True
         if who not in self._admitted_earlier:
-            self._admitted_earlier[who] = all(self._was_admitted(check, earlier, who) for check in self._at_emit)
+            self._admitted_earlier[who] = all(self._was_admitted(*earlier, who) for earlier in self._earlier)
         return self._admitted_earlier[who]
 
-    def _was_admitted(self, check: Check, earlier: EarlierState, who: Principal) -> bool:
-        """Whether a check, which admits a viewer in the current state, is known to have done so at the `emit`."""
+    def _was_admitted(self, check: Check, earlier: EarlierState, why: str, who: Principal) -> bool:
+        """Whether a check is known to have admitted a viewer in an earlier state. Call it once the current checks pass."""
         evaluator = self._evaluator
-        if not evaluator.may_differ(check.policy, earlier.fields):
+        passes_now = check is self._to or check in self._checks
+        if passes_now and not evaluator.may_differ(check.policy, earlier.fields):
             return True
         written = evaluator.written_since(self._revision)
         if not written.isdisjoint(earlier.fields):
@@ -220,5 +249,5 @@ class _Audience:
         if not written.isdisjoint(reads):
             return False
         if not admitted:
-            evaluator.report_withheld(self._name, _ADMITTED_LATE)
+            evaluator.report_withheld(self._name, why)
         return admitted

@@ -11,6 +11,7 @@ code. `rollback` therefore restores the value, order and size that the state had
 from __future__ import annotations
 
 import enum
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import starmap
@@ -217,6 +218,21 @@ class Journal:
         """The `Changes.fields` of the running command so far."""
         operations = [*self.log, *[write for _, write in self.unlogged or ()]]
         return fields_of(operations)
+
+    @property
+    def writes_made(self) -> int:
+        """The number of the running command's writes, logged or not."""
+        return len(self.log) + len(self.unlogged or ())
+
+    def writes_since(self, start: int) -> list[Write]:
+        """Return the `Changes.operations` of the running command so far, without the first `start`."""
+        unlogged = self.unlogged or []
+        skipped = bisect_left(range(len(unlogged)), start, key=lambda number: unlogged[number][0] + number)
+        logged = start - skipped
+        writes = self.log[logged:]
+        for index, write in reversed(unlogged[skipped:]):
+            writes.insert(index - logged, write)
+        return writes
 
     def commit(self) -> Changes:
         """End the command and keep its writes. Its handles become invalid."""

@@ -58,7 +58,7 @@ def tracked_tables(fields: Mapping[str, StateType], guarded: Collection[str]) ->
 class StoredRows:
     """The rows of tracked tables that one call received or wrote."""
 
-    __slots__ = ("_indexes", "_origins", "_received", "_rows", "_tables")
+    __slots__ = ("_indexes", "_origins", "_received", "_rows", "_start", "_tables")
 
     def __init__(self, tables: Mapping[str, Tracked], origins: Origins) -> None:
         self._tables = tables
@@ -66,6 +66,8 @@ class StoredRows:
         self._rows: dict[str, list[Record]] = {}
         self._received: dict[str, list[tuple[Record, Any]]] = {}
         """The guarded rows that the call received, each with a snapshot from before its patch."""
+        self._start = 0
+        """The number of the command's writes before the patch."""
         self._indexes: dict[str, dict[Hashable, list[Record]]] = {}
 
     def add(self, field: str, value: Any) -> None:
@@ -75,12 +77,14 @@ class StoredRows:
 
     def keep_received(self) -> None:
         """Remember the received rows before a patch changes them, because the response may hold them as they were."""
+        self._start = self._origins.writes_made
         for field, rows in self._rows.items():
             if self._tables[field].is_guarded:
                 self._received[field] = [(row, snapshot(row)) for row in rows]
 
     def add_written(self, document: Document, patch: list[dict[str, Any]]) -> None:
         """Add the rows that an applied patch has stored."""
+        self._origins.backdate(self._start)  # a patch does not tell the order of the handler's writes
         paths = [steps_of(operation["path"]) for operation in patch]
         with uncounted():
             for field in self._tables:
@@ -190,7 +194,7 @@ class StoredRows:
         for row, before in self._received.get(field, ()):
             if snapshot(row) != before:
                 version = version_of(row, before)
-                self._origins.note_version(version, row)
+                self._origins.note_version(version, row, field, self._start)
                 yield version
 
 

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from cluster.documents.deploy.bundle import FORMAT
+from cluster.documents.guards import moments
 from cluster.documents.guards.result_types import Guards
 from cluster.documents.http.requests import Request, payload_of
 from cluster.documents.runtime import ANSWER_CHANNEL, HTTP_CHANNEL, Code, Invocation
@@ -281,10 +282,217 @@ def test_a_write_does_not_disclose_an_earlier_copy_of_a_row(copy):
     assert not outcome.emitted[0].audience.ask(EVE)[0]
 
 
-@pytest.mark.xfail(reason="see docs/internals/known-faults.md", raises=AssertionError)
 def test_a_write_does_not_disclose_an_earlier_part_of_a_row():
     body = "line = self.lines[1]; tags = line.tags.copy(); line.tags.clear(); line.to = ctx.sender; return tags"
     assert room(handler(body, "list[str]")).answer("go", sender="eve") == []
+
+
+ADMITS = ["line.to = ctx.sender", "self.staff.add(ctx.sender)"]
+TAKES = [
+    ("list[str]", "value = line.tags.copy(); line.tags.clear()"),
+    ("list[str]", "value = line.tags; line.tags = []"),
+    ("list[str]", "value = copy.copy(line).tags; line.tags.pop()"),
+    ("Note", "value = copy.copy(line.note); line.note.text = ''"),
+    ("Note", "value = line.note; line.note = Note('')"),
+    ("Note", "value = line.note; self.lines.put(Line(1, line.to, '', Note(''), []))"),
+    ("Note", "value = line.note; line.note = Note(''); self.drafts[0].note = value"),
+    ("Note", "value = copy.copy(line.note); self.lines.discard(1)"),
+    ("Note", "value = copy.copy(line.note); self.lines.clear()"),
+    ("Line", "value = copy.copy(line); line.text = ''"),
+    ("Line", "value = self.lines.pop(1)"),
+    ("Line", "value = line; self.lines.clear()"),
+    ("Line", "value = line; self.lines = []"),
+    ("Line", "value = line; self.lines = [self.lines[2]]"),
+    ("Line", "value = self.drafts.append(self.lines.pop(1))"),
+    ("Line", "value = self.pinned = self.lines.pop(1); self.pinned = None"),
+]
+"""The type of `value`, and statements that leave a secret in it that the table no longer holds."""
+TAKES_FROM_FIELDS = [
+    ("Note", "value = self.memos.pop()"),
+    ("Note", "value = self.by_name.pop('secret')"),
+    ("Note", "value = self.by_name['secret']; self.by_name.clear()"),
+    ("list[Note]", "value = self.memos; self.memos = []"),
+    ("OrderedSet[str]", "value = copy.copy(self.words); self.words.clear()"),
+]
+TAKES_FROM_RECORDS = [
+    ("list[Note]", "value = hand.cards; hand.cards = []"),
+    ("Note", "value = hand.cards.pop()"),
+    ("Note", "value = copy.copy(hand.cards[0]); hand.cards[0].text = ''; self.seats.insert(0, Hand(ctx.sender, []))"),
+    ("Note", "self.seats.pop(); value = hand.cards.pop()"),
+]
+TAKEN = [
+    *(("line = self.lines[1]", admit, *take) for admit in ADMITS for take in TAKES),
+    *(("pass", ADMITS[1], *take) for take in TAKES_FROM_FIELDS),
+    *(("hand = self.seats[0]", "hand.owner = ctx.sender", *take) for take in TAKES_FROM_RECORDS),
+]
+SEATS = """
+    seats: list[Hand] = field.private()
+
+    @on.message
+    def seat(self, ctx: Command) -> None:
+        self.seats.append(Hand(ctx.sender, [Note("secret")]))
+"""
+EXITS = {
+    "result": "return value",
+    "copy": "return copy.deepcopy(value)",
+    "ask": "ctx.ask(ctx.sender, Sent{at}(value), self.answered, timedelta(days=1))",
+    "event": "ctx.emit(Sent{at}(value))",
+}
+
+
+def taken_secrets(order, exit, who):
+    """Whether a principal receives the secret in each case of TAKEN, with its statements in this order."""
+    events = "".join(f"class Sent{at}(Event):\n    value: {case[2]} | None\n\n" for at, case in enumerate(TAKEN))
+    bodies = [f"{first}; {order.format(admit=admit, take=take)}" for first, admit, _, take in TAKEN]
+    members = SEATS
+    for at, body in enumerate(bodies):
+        members += handler(f"{body}; {EXITS[exit].format(at=at)}", f"{TAKEN[at][2]} | None", name=f"go{at}")
+    made = Stage(ROOM.replace("class Room(", f"{events}class Room(") + members)
+    made.create()
+    made.answer("seat")
+    start = made.instance.dump()
+
+    found = {}
+    for at, body in enumerate(bodies):
+        made.instance.restore(start)
+        outcome = made.run(f"go{at}", who.agent)
+        assert outcome.code is Code.OK, (body, outcome.error)
+        sent = [outcome.answer, *(ask.request for ask in made.instance.pending.open_asks(who))]
+        sent += [event.body for event in outcome.emitted or () if event.admits is None or event.admits(who)]
+        found[body] = "secret" in str(sent)
+    return found
+
+
+@pytest.mark.parametrize("exit", EXITS)
+def test_a_write_does_not_disclose_a_value_that_was_copied_or_removed_before_it(exit):
+    assert [body for body, is_sent in taken_secrets("{take}; {admit}", exit, EVE).items() if is_sent] == []
+
+
+@pytest.mark.parametrize("exit", EXITS)
+@pytest.mark.parametrize(("order", "who"), [("{admit}; {take}", EVE), ("{take}; {admit}", ALICE)], ids=["admitted", "owner"])
+def test_a_value_reaches_a_principal_that_could_see_it_when_it_was_copied_or_removed(order, who, exit):
+    assert [body for body, is_sent in taken_secrets(order, exit, who).items() if not is_sent] == []
+
+
+@pytest.mark.parametrize("members", ["", MUTATES], ids=["immutable", "mutable"])
+@pytest.mark.parametrize(
+    "body",
+    [
+        "line = self.lines[1]; self.staff.add(ctx.sender); return Page([line])",
+        "page = Page([self.lines[1]]); self.staff.add(ctx.sender); return page",
+        "page = Page([copy.copy(self.lines[1])]); self.lines.discard(2); self.staff.add(ctx.sender); return page",
+        "line = self.lines.put(Line(9, self.boss, 'secret', Note(''), [])); self.staff.add(ctx.sender); return Page([line])",
+        "self.lines.put(Line(9, ctx.sender, 'secret', Note(''), [])); return Page([self.lines.pop(9)])",
+        "self.lines.put(replace(self.lines.pop(1), to=ctx.sender)); return Page([self.lines[1]])",
+    ],
+)
+def test_a_handler_can_admit_its_sender_to_a_stored_row(body, members):
+    assert room(handler(body, "Page") + members).answer("go", sender="eve")["lines"][0]["text"] == "secret"
+
+
+@pytest.mark.parametrize("members", ["", MUTATES], ids=["immutable", "mutable"])
+@pytest.mark.parametrize("shuffle", ["self.memos.append(self.memos.pop())", "self.memos = self.memos[::-1]"])
+def test_a_value_that_returned_to_its_field_is_judged_when_it_leaves_again(shuffle, members):
+    made = room(handler(f"{shuffle}; self.staff.add(ctx.sender); return self.memos.pop()", "Note") + members)
+    assert made.answer("go", sender="eve") == {"text": "secret"}
+
+
+@pytest.mark.parametrize("put", ["self.lines.put(new)", "self.lines = [*self.lines, new]"])
+def test_a_row_that_is_overwritten_does_not_disclose_its_parts_between_two_fields(put):
+    body = f"note = self.lines[1].note; new = Line(1, ctx.sender, '', Note(''), []); {put}; return note"
+    assert room(handler(body, "Note | None") + MUTATES).answer("go", sender="eve") is None
+
+
+def test_a_refusal_omits_a_value_that_was_taken_while_the_policy_excluded_its_sender():
+    body = "line = self.lines[2]; line.to = self.boss; note = line.note; line.note = Note(''); line.to = ctx.sender"
+    assert json.loads(room(handler(f"{body}; raise Refused(note)")).run("go", "eve").answer)["arguments"] == [None]
+
+
+def test_the_steps_for_a_removed_value_do_not_depend_on_the_size_of_its_table():
+    fill = "for id in range(100, 500): self.lines.put(Line(id, self.boss, '', Note(''), []))"
+    body = "line = self.lines[2]; note = line.note; line.note = Note(''); return note"
+    steps = []
+    for setup in ("pass", fill):
+        made = room(handler(setup, name="fill") + handler(body, "Note"))
+        made.answer("fill")
+        outcome = made.run("go", "eve")
+        assert json.loads(outcome.answer) == {"text": "hers"}
+        steps.append(outcome.steps)
+    assert steps[0] == steps[1]
+
+
+def test_an_event_of_stored_code_is_withheld_once_its_rows_take_too_long_to_rebuild(monkeypatch):
+    body = "lines = [self.lines.pop(self.lines.put(replace(self.lines[1], id=id)).id) for id in (5, 6)]"
+    made = room(handler(f"{body}; ctx.emit(Said(lines[0])); ctx.emit(Said(lines[1]))"), format=8)
+    before = made.run("go")
+    assert [event.admits(ALICE) for event in before.emitted] == [True, True]
+    monkeypatch.setattr(moments, "UNCHARGED_STEPS_MAX", 0)
+    after = made.run("go")
+    assert [event.admits(ALICE) for event in after.emitted] == [True, False]
+    assert after.steps == before.steps
+
+
+DEALER = """
+import copy
+from moot import Command, Document, OrderedSet, Principal, Record, Table, anyone, field, on, read
+
+class Card(Record):
+    is_red: bool = False
+
+class Pile(Record):
+    id: int
+    marks: OrderedSet[int]
+    cards: list[Card]
+
+class Deal(Record):
+    cards: list[Card | None]
+    expected: list[bool]
+
+class Dealer(Document):
+    gate = anyone
+
+    @read.policy
+    def may_see(self, pile: Pile, who: Principal) -> bool:
+        return self.is_over or (sum(pile.marks) + len(pile.cards) + len(self.piles) + self.turn) % 2 == 0
+
+    piles: Table[Pile] = field.visible(may_see, key="id")
+    turn: int = field.private(0)
+    is_over: bool = field.private(False)
+
+    @on.message
+    def deal(self, ctx: Command) -> Deal:
+        self.is_over = False
+        cards, expected = [], []
+        for _ in range(30):
+            id = ctx.random.below(3)
+            new = Pile(id, [ctx.random.below(4)], [Card(), Card()])
+            pile = self.piles.setdefault(id, copy.copy(new))
+            card = pile.cards[-1] if pile.cards else pile.cards.append(Card())
+            is_shown = self.may_see(pile, ctx.sender)
+            match ctx.random.below(10):
+                case 0: pile.marks ^= OrderedSet([ctx.random.below(4)]); continue
+                case 1: self.turn += 1; continue
+                case 2: self.piles = list(self.piles)[::-1]; continue
+                case 3: self.piles = [*self.piles, Pile(id, [], [])]; continue
+                case 4: card = copy.copy(card); pile.cards[-1].is_red ^= True
+                case 5: pile.cards.pop()
+                case 6: pile.cards = []
+                case 7: self.piles.remove(pile)
+                case 8: self.piles.clear()
+                case 9: self.piles.put(Pile(id, new.marks, [Card(not pile.cards[0].is_red)]))
+            cards.append(card)
+            expected.append(is_shown)
+        self.is_over = True
+        return Deal(cards, expected)
+"""
+
+
+def test_the_policy_sees_exactly_the_state_in_which_a_value_was_taken():
+    made = Stage(DEALER)
+    made.create()
+    for _ in range(40):
+        deal = made.answer("deal")
+        assert [card is not None for card in deal["cards"]] == deal["expected"]
 
 
 def test_a_moved_value_has_the_policy_of_its_new_place():
@@ -299,7 +507,7 @@ def test_a_value_that_is_moved_under_a_policy_in_a_private_field_has_that_policy
 
 def test_a_result_fails_if_the_origins_of_its_values_are_unknown(monkeypatch):
     made = room(handler("return list(self.lines)", "list[Line]"))
-    monkeypatch.setattr(Guards, "origins", lambda guards, may_write: None)
+    monkeypatch.setattr(Guards, "origins", lambda guards, written: None)
     assert made.run("go", "eve").code is Code.FAILED
 
 

@@ -70,6 +70,18 @@ def test_a_row_as_it_was_received_is_not_disclosed_by_its_next_version(key, name
     assert result(auction, who, {"op": "replace", "path": f"/bids/{name}{part}", "value": value}) == shown
 
 
+@pytest.mark.parametrize(
+    "write", [{"op": "remove"}, {"op": "replace", "value": BID | {"cents": 0}}], ids=["removed", "changed"]
+)
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(("who", "shown"), [(ANN, [BID]), (BOB, [])])
+def test_a_row_as_it_was_received_is_not_disclosed_by_another_field(write, order, who, shown):
+    auction = auction_with("bidder", reads=["bids"])
+    result(auction, ANN, {"op": "add", "path": "/bids/ann@acme", "value": BID})
+    patch = [write | {"path": "/bids/ann@acme"}, {"op": "replace", "path": "/closed", "value": True}]
+    assert result(auction, who, *patch[::order]) == shown
+
+
 @pytest.mark.parametrize(("key", "name"), [("bidder", "ann@acme"), (None, "-")])
 @pytest.mark.parametrize("change", [{"cents": 6}, {"bidder": "cy@acme"}])
 def test_a_changed_copy_of_a_row_is_judged_by_the_policy_of_its_table(key, name, change):

@@ -144,6 +144,8 @@ class Keyed(Node):
             is_only_here = journal is not None and not journal.shared and value._parent is self and value._slot is key
             if not is_only_here:
                 release(value, self, key, journal)
+            elif METER.origins is not None:
+                METER.origins.note_leaving(value)
 
         if journal is None:
             del self._items[key]
@@ -156,8 +158,6 @@ class Keyed(Node):
         del self._items[key]
         journal.undo.append((self._undo_delete, key, value, order.pop(key), journal, is_only_here))
         if is_only_here:  # equivalent to `release`, without a separate undo entry
-            if METER.origins is not None:
-                METER.origins.note_leaving(value)
             set_parent(value, None)
             journal.removed.append(value)
 
@@ -363,6 +363,8 @@ class Dict(Keyed, MutableMapping[K, V]):
         if (in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key) not in items:
             raise KeyError(key)
         admitted = self._moot_admitted(self._type.key, key)
+        origins = METER.origins
+        start = 0 if origins is None else origins.writes_made
         if journal is not None:
             key_type = self._type.key
             step = key_type.step_of(admitted)
@@ -370,6 +372,8 @@ class Dict(Keyed, MutableMapping[K, V]):
             was = items[admitted] if self._type.value.leaf else snapshot(items[admitted])
             log(journal, self, 0, removed, REMOVE, (step,), None, None, (was, (self._order or self._sequences())[admitted]))
         self._delete(admitted, journal)
+        if origins is not None:
+            origins.backdate(start)
 
     _MISSING: Any = object()
 
@@ -397,10 +401,14 @@ class Dict(Keyed, MutableMapping[K, V]):
 
     def clear(self) -> None:
         journal = self._writing()
+        origins = METER.origins
+        start = 0 if origins is None else origins.writes_made
         if journal is not None:
             journal.charge_for(len(self._items))
             log(journal, self, 5, self._type.size(self), REPLACE, (), self._type, {}, self._moot_snapshot())
         self._reset(journal)
+        if origins is not None:
+            origins.backdate(start)
 
     def _locate(self, child: Node, slot: Any) -> str | None:
         if self._items.get(slot) is not child:
