@@ -25,6 +25,7 @@ from cluster.documents.state.node import STORED, Node
 
 # Names of hidden variables. They are stored with a flow's variables, and with its result while a `ctx.all` is incomplete.
 LENT: Final = "an object of the calling flow"
+EARLY: Final = "the result of a branch"
 COPIED: Final = "copied objects"
 _SHARED: Final = "objects of which the flows below have copies"
 _STORES: Final = "has stored a copy"

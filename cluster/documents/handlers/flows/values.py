@@ -24,7 +24,7 @@ import msgspec
 
 from cluster.documents import canonical_json
 from cluster.documents.handlers.context import Maybe, void_maybe
-from cluster.documents.handlers.flows.shared_values import COPIED, LENT
+from cluster.documents.handlers.flows.shared_values import COPIED, EARLY, LENT
 from cluster.documents.handlers.flows.types import describe, empty_container
 from cluster.documents.local_time.zones import NEEDED_ZONE, ZoneInfo, Zones
 from cluster.documents.meter import METER, charge
@@ -61,6 +61,8 @@ _IN_LIST: Final = "it is a list element, which has no stable path in the state: 
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
+
+NO_VARIABLES: Final = _encode({})
 
 
 class Gone:
@@ -147,7 +149,7 @@ class VariableEncoder:
                 try:
                     found[name] = self._of(value, 0)
                 except (TypeError, ValueError) as error:
-                    what = name if name == LENT or " " not in name else f"the remaining items of `{name}`"
+                    what = name if name in (EARLY, LENT) or " " not in name else f"the remaining items of `{name}`"
                     raise TypeError(f"{what} cannot be kept across an await: {error}") from None
             for name, selects in (marks or {}).items():
                 copies = self._copies if name == COPIED else ()
@@ -481,6 +483,13 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
     "tuple": lambda restoring, items: tuple([restoring._of(each) for each in items]),
     "frozenset": lambda restoring, items: FrozenSet([restoring._of(each) for each in items]),
 }
+
+
+def size_without(data: bytes, name: str) -> int:
+    """Return the size of serialized variables, not counting one of them."""
+    variables = _decode(data)
+    variables.pop(name, None)
+    return len(_encode(variables))
 
 
 def rewrite_paths(data: bytes, moved: Callable[[list[Any]], list[Any]]) -> bytes:

@@ -1,4 +1,4 @@
-"""Tests for what survives an await in format 4, which changed the rules of flows, and in format 3, which must replay."""
+"""Tests for what survives an await in formats 4 and 9, which changed the rules of flows, and in the formats before them."""
 
 from textwrap import indent
 
@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cluster.documents.runtime import ANSWER_CHANNEL, UPGRADE_CHANNEL, Code, Invocation
-from cluster.documents.stored_formats.rules import FLOW_VARIABLES, FLOWS, HELD_ANSWERS
+from cluster.documents.stored_formats.rules import EARLY_RESULTS, FLOW_VARIABLES, FLOWS, HELD_ANSWERS
 from cluster.errors import InvalidBundle
 from cluster.ids import DocumentId, Principal
 from tests.documents.conftest import Stage, loaded
@@ -47,6 +47,8 @@ HELPERS = {
     "add": "(self, ctx: Command, xs: list[str], fails: bool = False) -> None:\n"
     "    await ctx.sleep(SECOND * (1 + fails))\n    xs.append('x')\n    if fails:\n        raise LookupError()",
     "same": "(self, ctx: Command, value: list[str]) -> list[str]:\n    return value",
+    "later": "(self, ctx: Command, value: list[str]) -> list[str]:\n    await ctx.sleep(SECOND)\n    return value",
+    "oldest": "(self, ctx: Command) -> Cart:\n    cart = Cart([], self.homes[0])\n    await ctx.sleep(SECOND)\n    return cart",
     "own": "(self, ctx: Command) -> Home | None:\n    return self.home",
     "pay": "(self, ctx: Command) -> None:\n    receipt = await ctx.ask(ctx.sender, 'pay', str, within=DAY)\n"
     "    assert not self.is_broken\n    self.log.append(receipt.value)",
@@ -140,16 +142,73 @@ def test_a_branch_that_ends_at_once_cancels_only_the_other_branches():
     assert (outcome.code, shop.instance.pending.due_ms) == (Code.OK, None)
 
 
-def test_an_early_result_still_refers_to_its_field_after_a_rename():
+EARLY = "ys, _ = await ctx.all(self.same(ctx, xs), ctx.sleep(SECOND))"
+SHARED_RESULTS = {
+    "the argument": f"xs = []\n{EARLY}\nys.append('x')",
+    "the result": f"xs = []\n{EARLY}\nxs.append('x')\nxs = ys",
+    "a part of a record": f"{CART}xs = cart.lines\nxs.clear()\n{EARLY}\nys.append('x')\nxs = cart.lines",
+    "two results": "xs = []\nys, _, xs = await ctx.all(self.same(ctx, xs), ctx.sleep(SECOND), self.same(ctx, xs))\nys += 'x'",
+    "a branch that waits": "xs = list()\nxs, _ = await ctx.all(self.same(ctx, xs), self.add(ctx, xs))",
+    "a later result": "xs = []\nys, xs = await ctx.all(self.later(ctx, xs), self.same(ctx, xs))\nys.append('x')",
+}
+
+
+@pytest.mark.parametrize(("format", "log"), [(EARLY_RESULTS - 1, ""), (EARLY_RESULTS, "x")])
+@pytest.mark.parametrize("case", SHARED_RESULTS)
+def test_an_early_result_shares_its_objects_from_format_9_on(case, format, log):
+    assert result(SHARED_RESULTS[case] + "\nself.log.extend(xs)", format) == log
+
+
+def test_early_results_keep_their_places_among_later_ones():
+    parts = "self.same(ctx, ['a']), self.later(ctx, ['b']), self.same(ctx, ['c']), self.later(ctx, ['d'])"
+    assert result(f"self.log = sum(await ctx.all([{parts}]), [])", EARLY_RESULTS) == "a b c d"
+
+
+def test_an_early_result_does_not_count_toward_the_size_of_variables():
+    large = "['x' * 70_000]"
+    assert result(EARLY.replace("xs", large) + "\nself.log.append(str(len(ys[0])))", EARLY_RESULTS) == "70000"
+    assert begun(f"xs = {large}\n{EARLY}\nlen(xs)", EARLY_RESULTS)[1].code is not Code.OK
+
+
+@pytest.mark.parametrize("formats", [(EARLY_RESULTS - 1, EARLY_RESULTS), (EARLY_RESULTS, EARLY_RESULTS - 1)])
+def test_an_early_result_survives_a_change_of_format(formats):
+    body = f"xs = ['a']\n{EARLY}\nself.log = ys"
+    shop, _ = begun(body, formats[0])
+    upgrade = Invocation(UPGRADE_CHANNEL, b"{}", ANN, 0, bytes(32), 3)
+    program = loaded(source(body), format=formats[1])
+    shop.instance, _ = program.upgrade(DocumentId("stage", "one"), shop.instance.dump(), shop.program, upgrade)
+    fire_until(shop, 1_000)
+    assert shop.view()["log"] == ["a"]
+
+
+BOTH = "xs = list()\nys, zs = await ctx.all(self.later(ctx, xs), self.later(ctx, xs))"
+
+
+@pytest.mark.xfail(reason="see docs/internals/known-faults.md", raises=AssertionError)
+@pytest.mark.parametrize(
+    "body",
+    [
+        f"{BOTH}\nys.append('x')\nself.log = zs",
+        f"{BOTH}\nxs.append('x')\nself.log = ys",
+        "self.homes.append(Home('A'))\nit = await self.oldest(ctx)\nit.home.city = 'x'\nself.log.append(self.homes[0].city)",
+    ],
+)
+def test_a_change_of_a_returned_copy_is_never_lost_silently(body):
+    found = result(body, EARLY_RESULTS)
+    assert found == "x" or "would be lost" in found
+
+
+@pytest.mark.parametrize("format", [FLOW_VARIABLES, EARLY_RESULTS])
+def test_an_early_result_still_refers_to_its_field_after_a_rename(format):
     body = "self.home = Home('A')\nhome, _ = await ctx.all(self.own(ctx), ctx.sleep(SECOND))\nself.log.append(home.city)"
-    shop, _ = begun(body, FLOW_VARIABLES)
+    shop, _ = begun(body, format)
     renamed = (
         source(body)
         .replace("self.home", "self.seat")
         .replace("home: Home | None = field.private(None", "seat: Home | None = field.private(None, was='home'")
     )
     upgrade = Invocation(UPGRADE_CHANNEL, b"{}", ANN, 0, bytes(32), 3)
-    program = loaded(renamed, format=FLOW_VARIABLES)
+    program = loaded(renamed, format=format)
     shop.instance, _ = program.upgrade(DocumentId("stage", "one"), shop.instance.dump(), shop.program, upgrade)
     fire_until(shop, 1_000)
     assert shop.view()["log"] == ["A"]

@@ -135,7 +135,6 @@ def test_a_defaultdict_cannot_cross_an_await_because_it_holds_a_function(stage: 
     assert "groups cannot be kept across an await: it is a defaultdict" in document.run("begin").error
 
 
-@pytest.mark.xfail(reason="see docs/internals/known-faults.md", raises=AssertionError)
 def test_a_branch_that_never_waits_returns_its_argument_itself(stage: Callable[..., Stage]) -> None:
     flows = """\
         seat = Seat("ann")
