@@ -31,7 +31,7 @@ LONGER = {
     "cli/space/importing.py:import_": 113,
     "client/connection/driver.py:Connection.__init__": 79,
     "documents/declaration/class_reader.py:_ClassReader.read": 73,
-    "documents/deploy/analysis.py:analyse": 96,
+    "documents/deploy/analysis.py:analyse": 89,
     "node/admin/spaces/documents.py:read_history": 75,
     "node/admin/status.py:get_status": 97,
     "node/assembly/gateway.py:build_gateway": 84,

@@ -7,7 +7,7 @@ unicode_versions.py   hides the changes to Unicode since the oldest supported Py
 sorting.py            a sort with a fixed sequence of comparisons
 searches.py           the error message of `index`
 eager_annotations.py  eager evaluation of annotations, which Python 3.14 defers
-classes.py            Enums of partial functions, and `super()` in dataclasses with slots (from bundle format 5 on)
+classes.py            partial functions in classes and Enums, and `super()` in dataclasses with slots
 not_implemented.py    the truth value of NotImplemented
 inserted_code.py      builds and positions the syntax nodes that rewriting passes insert
 

@@ -17,12 +17,42 @@ from types import FunctionType
 from typing import Any
 
 
+class UnboundPartial(functools.partial[Any]):
+    """A `functools.partial` that behaves as before Python 3.14: as a class attribute, it does not bind `self`."""
+
+    __module__ = "functools"
+    __slots__ = ()
+
+    def __get__(self, instance: object, owner: type | None = None) -> UnboundPartial:
+        return self
+
+
+UnboundPartial.__name__ = UnboundPartial.__qualname__ = "partial"
+
+
+class partial(UnboundPartial):
+    """The `functools.partial` of bundle format 9 and later.
+
+    As a descriptor, it is no member in a call of `Enum` on any Python. It raises TypeError there, instead of being left out.
+    """
+
+    __module__ = "functools"
+    __slots__ = ()
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        if isinstance(owner, enum.EnumType) and not _is_private(name):
+            raise TypeError("a partial function can be a member of an Enum only in a class statement")
+
+
+def _is_private(name: str) -> bool:
+    return name.startswith("_") and (name.endswith("_") or "__" in name)
+
+
 class _EnumBody(enum._EnumDict):
     """The namespace of an Enum's class statement, in which a `functools.partial` defines a member."""
 
     def __setitem__(self, name: str, value: Any) -> None:
-        is_private = name.startswith("_") and (name.endswith("_") or "__" in name)
-        is_member = isinstance(value, functools.partial) and not is_private
+        is_member = isinstance(value, functools.partial) and not _is_private(name)
         super().__setitem__(name, enum.member(value) if is_member else value)
 
 

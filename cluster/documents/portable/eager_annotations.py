@@ -22,9 +22,14 @@ _ANNOTATIONS: Final = "__annotations__"
 
 def evaluate_early(tree: ast.Module) -> None:
     """Rewrite an instrumented module in place, unless its annotations are strings that are never evaluated."""
-    futures = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__")
-    if not any(alias.name == "annotations" for node in futures for alias in node.names):
+    if evaluates_annotations(tree):
         _Scopes().visit(tree)
+
+
+def evaluates_annotations(tree: ast.Module) -> bool:
+    """Return whether a module lacks `from __future__ import annotations`, which turns them into strings."""
+    futures = (node for node in tree.body if isinstance(node, ast.ImportFrom) and node.module == "__future__")
+    return not any(alias.name == "annotations" for node in futures for alias in node.names)
 
 
 def annotating(annotations: dict[str, Any]) -> Callable[[FunctionType], FunctionType]:

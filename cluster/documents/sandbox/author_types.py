@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections.abc
 import re
 import typing
 from types import BuiltinFunctionType, FunctionType, GenericAlias, MethodType, ModuleType, UnionType
@@ -13,7 +14,7 @@ from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_since, with_al
 from cluster.documents.portable.unicode_versions import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
-from cluster.documents.stored_formats.rules import LIBRARY_STEPS, PORTABILITY, STATE_ISINSTANCE
+from cluster.documents.stored_formats.rules import LIBRARY_STEPS, PORTABILITY, PORTABLE_TYPES, STATE_ISINSTANCE
 
 PREFIX: Final = "moot_bundle_"
 """The name prefix of the package that contains a bundle's modules."""
@@ -47,6 +48,8 @@ def type_of(value: object, /) -> Any:
     kind = value.__class__
     if issubclass(kind, _CLOSED):
         raise TypeError("type() cannot be applied to a class, function or module in a document")
+    if (kind in EXPRESSION_TYPES or kind.__module__ == "typing") and METER.semantics >= PORTABLE_TYPES:
+        raise TypeError("type() cannot be applied to a type expression in a document")
     if isinstance(value, ZoneInfo):
         return value._moot_class
     kind = _KNOWN_AS.get(kind, kind)
@@ -154,6 +157,13 @@ class ChargingAlias(GenericAlias):
 
 
 ChargingAlias.__name__ = ChargingAlias.__qualname__ = "GenericAlias"
+
+_TYPING_BASES: Final = (vars(typing)["_SpecialForm"], vars(typing)["_BaseGenericAlias"])
+EXPRESSION_TYPES: Final[frozenset[type]] = frozenset(
+    {kind for kind in vars(typing).values() if isinstance(kind, type) and issubclass(kind, _TYPING_BASES)}
+    | {GenericAlias, ChargingAlias, type(collections.abc.Callable[[], None]), UnionType, typing.NewType, typing.TypeVar}
+)
+"""The classes of the types that are not classes themselves, such as `Optional`, `list[int]` and `int | None`."""
 
 
 _NEWER_UUID_VERSIONS: Final = (6, 7, 8)

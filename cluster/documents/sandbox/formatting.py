@@ -25,6 +25,7 @@ from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.decimal_format import format_decimal
+from cluster.documents.portable.not_implemented import NOT_IMPLEMENTED
 from cluster.documents.portable.unicode_versions import without_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD, as_named, is_special_form, name_of, portable_name
 from cluster.documents.sandbox.costs import NESTING_MAX, size_of
@@ -61,7 +62,7 @@ _FIELD = re.compile(r"\w*\Z")
 _PLAIN: Final = frozenset({str, int, float, bool})
 _SHOWN_BY_PYTHON: Final = frozenset(
     {range, date, datetime, time, timedelta, timezone, ZoneInfo, EllipsisType, NotImplementedType}
-    | {type(date.min.isocalendar()), type(date.min.timetuple())}
+    | {type(date.min.isocalendar()), type(date.min.timetuple()), type(NOT_IMPLEMENTED)}
 )
 """The types whose `repr` is short and identical in every Python version."""
 _formatter = Formatter()

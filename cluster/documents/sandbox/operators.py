@@ -44,6 +44,7 @@ from cluster.documents.sandbox.iteration import (
 )
 from cluster.documents.sandbox.ordered_sets import PlainSet
 from cluster.documents.sandbox.rounded_math import power
+from cluster.documents.sandbox.type_expressions import uniting
 from cluster.documents.state import Blob, Dict, Record
 from cluster.documents.state.iterables import is_among, metered
 from cluster.documents.state.large_values import charge_key
@@ -410,7 +411,8 @@ def _in_place(native: Callable[[Any, Any], Any], guarded: Callable[[Any, Any], A
     return operate
 
 
-or_ = _set_operator(operator.or_)
+_union = uniting(operator.or_)
+or_ = _set_operator(_union)
 and_ = _set_operator(operator.and_)
 xor = _set_operator(operator.xor)
 
@@ -421,6 +423,7 @@ OPERATORS: Final[dict[str, Callable[..., Any]]] = {
     "pow": pow_,
     "lshift": lshift,
     "or": or_,
+    "union": _union,
     "and": and_,
     "xor": xor,
     "iadd": iadd,
@@ -428,7 +431,7 @@ OPERATORS: Final[dict[str, Callable[..., Any]]] = {
     "isub": _in_place(operator.isub, sub),
     "ipow": pow_,
     "ilshift": lshift,
-    "ior": _in_place(operator.ior, or_),
+    "ior": _in_place(uniting(operator.ior), or_),
     "iand": _in_place(operator.iand, and_),
     "ixor": _in_place(operator.ixor, xor),
     "assignable": assignable,

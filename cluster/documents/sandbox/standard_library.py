@@ -17,7 +17,6 @@ import itertools
 import math
 import operator
 import statistics
-import sys
 import typing
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
@@ -39,7 +38,7 @@ from cluster.documents.portable.not_implemented import testable
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.sandbox import rounded_math
 from cluster.documents.sandbox.author_builtins import NUMBER_DIGITS_MAX, integer_of, percent
-from cluster.documents.sandbox.author_types import name_of
+from cluster.documents.sandbox.author_types import EXPRESSION_TYPES, name_of
 from cluster.documents.sandbox.builtin_methods import attribute_of, sort_in_place
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_compare, charge_hash, charge_traversal
 from cluster.documents.sandbox.formatting import repr_of
@@ -60,6 +59,7 @@ from cluster.documents.sandbox.operators import (
     xor,
 )
 from cluster.documents.sandbox.stdlib.trigonometry import ANGLES
+from cluster.documents.sandbox.type_expressions import subscripted
 from cluster.documents.sandbox.value_identity import first_of, is_alike
 from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
@@ -94,21 +94,6 @@ def reduce(function: Callable[[Any, Any], Any], items: Iterable[Any], /, initial
         initial = function(initial, value)
     leave_call()
     return initial
-
-
-if sys.version_info >= (3, 14):
-
-    class partial(functools.partial[Any]):
-        """A `functools.partial` that behaves as before Python 3.14: as a class attribute, it does not bind `self`."""
-
-        __module__ = "functools"
-        __slots__ = ()
-
-        def __get__(self, instance: object, owner: type | None = None) -> partial:
-            return self
-
-else:
-    partial = functools.partial
 
 
 class CachedProperty:
@@ -407,7 +392,9 @@ def _in_order(native: Callable[..., Any]) -> Callable[..., Any]:
 def itemgetter(item: Any, /, *more: Any) -> Callable[[Any], Any]:
     """operator.itemgetter."""
     charge_traversal((item, *more))
-    return (lambda value: tuple(value[each] for each in (item, *more))) if more else (lambda value: value[item])
+    if more:
+        return lambda value: tuple(subscripted(value)[each] for each in (item, *more))
+    return lambda value: subscripted(value)[item] if type(value) in EXPRESSION_TYPES else value[item]  # often a sort key
 
 
 def attrgetter(name: str, /, *more: str) -> Callable[[Any], Any]:
@@ -694,7 +681,7 @@ OPERATOR: Final[dict[str, object]] = {
     "add": add,
     "and_": and_,
     "contains": lambda container, item, /: contains(item, container),
-    "getitem": lambda container, key, /: container[charge_hash(key)],
+    "getitem": lambda container, key, /: subscripted(container)[charge_hash(key)],
     "is_": is_same,
     "is_not": lambda left, right, /: not is_same(left, right),
     "lshift": lshift,

@@ -16,6 +16,7 @@ from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.sandbox.rewrite.instrument import TYPE_MAKERS
 from cluster.documents.sandbox.stdlib.collection_types import DefaultDict, Deque, OrderedDict
+from cluster.documents.sandbox.type_expressions import type_variable
 from cluster.documents.state.quoting import charge_quote
 from cluster.documents.stored_formats.rules import FULL_METERING
 
@@ -59,7 +60,14 @@ def _typed_dict(typename: str, fields: Any, /, *, total: bool = True) -> type:
 
 
 _MAKERS: Final = frozenset(
-    map(id, [TypedDict, *(getattr(enum, name, None) or getattr(typing, name) for name in TYPE_MAKERS - {"TypedDict"})])
+    map(
+        id,
+        [
+            TypedDict,
+            type_variable,
+            *(getattr(enum, name, None) or getattr(typing, name) for name in TYPE_MAKERS - {"TypedDict"}),
+        ],
+    )
 )
 
 

@@ -5,10 +5,15 @@ from __future__ import annotations
 import builtins
 from typing import Any, Final
 
-from cluster.documents.stored_formats.rules import PORTABILITY, PORTABLE_CLASSES, PYTHON_LIBRARY
+from cluster.documents.stored_formats.rules import OWN_NOT_IMPLEMENTED, PORTABILITY, PORTABLE_CLASSES, PYTHON_LIBRARY
 
 _ADDED: Final = {"hash": PYTHON_LIBRARY, "type": PYTHON_LIBRARY}
-_REPLACED: Final = {"chr": PORTABILITY, "__build_class__": PORTABLE_CLASSES, "callable": PORTABLE_CLASSES}
+_REPLACED: Final = {
+    "chr": PORTABILITY,
+    "__build_class__": PORTABLE_CLASSES,
+    "callable": PORTABLE_CLASSES,
+    "NotImplemented": OWN_NOT_IMPLEMENTED,
+}
 """The builtins that are Python's own before a format."""
 
 

@@ -178,4 +178,10 @@ ANNOTATIONS = [
     *["typing.List[Plain]", "typing.Literal[1]", "typing.Annotated[Plain, 1]", "typing.TypeVar('T')", "typing.Final[Plain]"],
     *["typing.NewType('N', Plain)", "typing.Callable[[Plain], Plain]", "collections.abc.Callable[[Plain], Plain]"],
 ]
-"""Type expressions. They are shown, tested with `isinstance` and asked for attributes, but they are no operands."""
+"""Type expressions. They are shown, tested with `isinstance` and asked for attributes, and are operands from format 9 on."""
+FORMS = [
+    *[f"typing.{name}" for name in ("Annotated", "Callable", "ClassVar", "Final", "Generator", "Generic", "Hashable", "List")],
+    *[f"typing.{name}" for name in ("Literal", "Optional", "Protocol", "Self", "Tuple", "Union")],
+    *["typing.Optional[typing.TypeVar('T')]", "typing.Annotated[typing.TypeVar('T'), 1]", "typing.Annotated[Plain, []]"],
+]
+"""Further operands from format 9 on: types that still take arguments, and one without a hash."""

@@ -188,6 +188,114 @@ PROGRAMS = {
 }
 """By name: declarations, the body of a function in a handler, and its result as text."""
 
+PARTIAL = "{'UP': functools.partial(abs)}"
+SIZE = """
+def logged(method):
+    return lambda *given: [method(*given)].pop()
+
+class Size:
+    def __eq__(self, other):
+        return NotImplemented if (same := super().__eq__(other)) is NotImplemented else same
+
+    @logged
+    def __add__(self, other):
+        return NotImplemented if isinstance(other, Money) else "sized"
+
+    def __contains__(self, item):
+        return NotImplemented
+
+    __radd__ = __call__ = __add__
+"""
+NEWEST_EXPRESSIONS = {
+    "(any([NotImplemented]), list(filter(None, [NotImplemented])), sorted('ab', reverse=NotImplemented))": (
+        "(True, [NotImplemented], ['b', 'a'])"
+    ),
+    "type(NotImplemented)() is NotImplemented": "True",
+    "typing.Optional[[]]": "raises TypeError",
+    "typing.Optional[1:]": "raises TypeError",
+    "operator.getitem(typing.Optional, typing.Generic)": "raises TypeError",
+    "operator.itemgetter(None)(typing.Generator)": "<_GenericAlias>",
+    "[typing.Optional[int] | each for each in [2]]": "raises TypeError",
+    "typing.Optional[int] | 2": "raises TypeError",
+    "int | None | 'Later'": "raises TypeError",
+    "typing.Optional[int] | 'Later'": "raises TypeError",
+    "typing.Annotated[int, []] | None": "raises TypeError",
+    "typing.ClassVar[typing.Final[int]]": "raises TypeError",
+    "typing.Generator[int] == typing.Generator[int, None, None]": "True",
+    "typing.TypeVar('T', default=int)": "raises TypeError",
+    "typing.TypeVar(1)": "raises TypeError",
+    "type(typing.Union)": "raises TypeError",
+    "type(int | None)": "raises TypeError",
+    "isinstance(1, typing.Annotated)": "raises TypeError",
+    "isinstance(typing.Optional[int], typing.Callable)": "False",
+    "isinstance(Decimal(1), typing.Optional[UUID] | Decimal)": "True",
+    "typing.cast(typing.Callable[[typing.Tuple[int, ...]], typing.Annotated[int, {}]], 1)": "1",
+}
+NEWEST_PROGRAMS = {
+    **{expression: ("", f"return {expression}", expected) for expression, expected in NEWEST_EXPRESSIONS.items()},
+    "a partial in a call of Enum": (f"Step = enum.Enum('Step', {PARTIAL})", "return len(Step)", "refused: load"),
+    "a partial in a call of an alias of Enum": ("make = enum.Enum", f"return make('Step', {PARTIAL})", "raises TypeError"),
+    "operators that return NotImplemented": (
+        MONEY + SIZE,
+        "return Size() == Size(), Size() + Money(), 1 + Size(), Size()(Money()) is NotImplemented, 1 in Size()",
+        "(False, 'added', 'sized', True, True)",
+    ),
+    **{
+        f"an operator of {base}": (
+            f"from typing import NamedTuple\nfrom moot import Record\n{MONEY}\n{header}\n    {member}\n"
+            "    def __add__(self, other):\n        return NotImplemented if isinstance(other, Money) else 'own'",
+            f"return {value} + Money(), {value} + 1",
+            "('added', 'own')",
+        )
+        for base, header, member, value in (
+            ("an Enum", "class Size(enum.Enum):", "ONE = 1", "Size.ONE"),
+            ("a named tuple", "class Size(NamedTuple):", "count: int", "Size(1)"),
+            ("a record", "class Size(Record):", "count: int", "Size(1)"),
+            ("a dataclass with slots", "@dataclasses.dataclass(slots=True)\nclass Size:", "count: int", "Size(1)"),
+        )
+    },
+    "state in the decorator of an operator": (
+        "def counted(method):\n    calls = iter('ab')\n    return lambda *given: next(calls)\n"
+        "class Size:\n    @counted\n    def __add__(self, other):\n        return NotImplemented",
+        "return Size() + 1",
+        "refused: module-mutable",
+    ),
+    "an annotation in a command": ("", "def each() -> typing.Generator[int]:\n    yield 1\nreturn list(each())", "[1]"),
+    "an annotation that only later Pythons accept": (
+        "class Box:\n    size: typing.ClassVar[typing.Final[int]] = 1",
+        "return Box.size",
+        "refused: load",
+    ),
+    "a form from an annotation": (
+        "@dataclasses.dataclass\nclass Box:\n    item: typing.Generator",
+        "return dataclasses.fields(Box)[0].type[None]",
+        "<_GenericAlias>",
+    ),
+    "a type with a hash that takes steps": (
+        "class Unit:\n    def __hash__(self):\n        return 1",
+        "return typing.Annotated[int, Unit()]",
+        "raises TypeError",
+    ),
+    "such a type in a field": (
+        "from moot import Record\nclass Unit:\n    def __hash__(self):\n        return 1\n"
+        "class Box(Record):\n    size: 'typing.Annotated[int, Unit()]' = 1",
+        "return Box().size",
+        "1",
+    ),
+    "a member that hides a type": (
+        "@dataclasses.dataclass\nclass Box:\n    date: typing.Optional[date] = dataclasses.field(default=None)",
+        "return Box()",
+        "Box(date=None)",
+    ),
+    "a protocol": (
+        "from typing import Protocol\nT = typing.TypeVar('T')\n"
+        "class Named(Protocol):\n    pass\nclass Holds(Protocol[T]):\n    pass\nclass Box(Named, Holds[int]):\n    pass",
+        "return Box()",
+        "<Box>",
+    ),
+}
+"""Like `PROGRAMS`, but with a single outcome only from bundle format 9 on."""
+
 
 def outcome(declarations, body, format):
     """What a program comes to under the rules of a format, and in how many steps."""

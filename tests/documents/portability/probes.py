@@ -28,7 +28,7 @@ sys.path.insert(0, os.getcwd())
 
 import edge_strings
 import known_differences
-from edge_values import ANNOTATIONS, DECLARATIONS, VALUES
+from edge_values import ANNOTATIONS, DECLARATIONS, FORMS, VALUES
 
 from cluster.documents.deploy import allowed_modules
 from cluster.documents.meter import METER, SEMANTICS, Exhausted, Fault
@@ -86,6 +86,9 @@ OF_ANNOTATION = [
     "isinstance(Plain(), a)",
     "{a: 1}[a]",
 ]
+TYPE_OPERANDS_SINCE = 9
+"""The first format in which type expressions and NotImplemented are portable operands."""
+OF_TYPES = ["a | b", "b | a", "a[b]", "a == b", "a is b", "isinstance(b, a)", "operator.ior(b, a)", "operator.getitem(a, b)"]
 NUMBERS = [*VALUES["int"], *VALUES["float"], *VALUES["decimal"], "True", "Level.LOW", "Bits(7)", "'ab'", "'é'"]
 TEXT_TAKERS = [
     (edge_strings.iso_text, 40, ["datetime.fromisoformat(a)", "date.fromisoformat(a)", "time.fromisoformat(a)"]),
@@ -137,7 +140,9 @@ class Author:
         self.function = functools.cache(self._function)
 
     def execute(self, source):
-        code = compile(instrument(parsed(source.encode()), semantics=self._format), "probes", "exec", dont_inherit=True)
+        options = {"has_generic_forms": True} if self._format >= TYPE_OPERANDS_SINCE else {}
+        tree = instrument(parsed(source.encode()), semantics=self._format, **options)
+        code = compile(tree, "probes", "exec", dont_inherit=True)
         METER.loads = True
         try:
             self.metered(exec, code, self._names)
@@ -263,6 +268,8 @@ class Run:
         chosen = {*COMMON_ARGUMENTS, *self.thinned(tried, f"{owner} {name}")}
         accepted = [(arguments, {}) for arguments in tried if arguments in chosen and self.call(owner, name, arguments, {})]
         first = accepted[0][0] if accepted else ()
+        for place in range(len(first) if self._format >= TYPE_OPERANDS_SINCE else 0):
+            self.call(owner, name, (*first[:place], "NotImplemented", *first[place + 1 :]), {})
         for keyword, count in itertools.product(self._keywords.get(name, ()), range(len(first) + 1)):
             values = first[count : count + 1] or self.thinned(typical, f"{name} {keyword}")
             accepted += [
@@ -316,8 +323,19 @@ class Run:
             outcome = author.observe(author.function(expression, "a"), [author.value(annotation)], {})
             self.report(f"{expression} with {annotation}", outcome)
 
+    def type_operands(self):
+        author = self._author
+        types = [*ANNOTATIONS, *FORMS]
+        others = [*types, *(values[0] for values in VALUES.values()), "()", "...", "Plain", "NotImplemented"]
+        cases = [(expression, one, "0") for expression in [*OPERATIONS[1], "a | 2", "copy.copy(a)"] for one in types]
+        cases += self.thinned(itertools.product(OF_TYPES, types, others), "types")
+        for expression, *given in cases:
+            outcome = author.observe(author.function(expression, "a, b"), [author.value(one) for one in given], {})
+            self.report(f"{expression} with the type {', '.join(given)}", outcome)
+
     def programs(self):
-        for name, (declarations, body, _) in known_differences.PROGRAMS.items():
+        newest = known_differences.NEWEST_PROGRAMS if self._format >= TYPE_OPERANDS_SINCE else {}
+        for name, (declarations, body, _) in (known_differences.PROGRAMS | newest).items():
             self.report(f"program: {name}", ascii(known_differences.outcome(declarations, body, self._format)))
 
     def operators(self):
@@ -369,6 +387,8 @@ def main(arguments):
     run.functions()
     run.attributes()
     run.annotations()
+    if int(arguments[1]) >= TYPE_OPERANDS_SINCE:
+        run.type_operands()
     run.operators()
     run.texts()
     run.letters()

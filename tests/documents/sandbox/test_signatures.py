@@ -20,6 +20,7 @@ import pytest
 from cluster.documents.deploy.allowed_modules import NAMES
 from cluster.documents.sandbox import author_builtins, builtin_methods
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
+from cluster.documents.sandbox.type_expressions import FORMS
 from cluster.documents.state import Dict, List
 
 X: Any = None
@@ -99,7 +100,7 @@ def replaced_functions() -> Iterator[tuple[str, Any, Any]]:
         if module not in ("cluster", "__future__"):
             for name, ours in held.items():
                 native = getattr(importlib.import_module(module), name)
-                if ours is not native and not isinstance(ours, type):
+                if ours is not native and not isinstance(ours, type) and name not in FORMS:
                     yield f"{module}.{name}", ours, native
 
 

@@ -30,7 +30,7 @@ _CALLERS: Final = frozenset({"@map", "@filter", "dropwhile", "partial", "starmap
 
 def check_conditions(tree: ast.Module) -> None:
     """Rewrite an instrumented module in place."""
-    nodes = list(_outside_annotations(tree))
+    nodes = list(outside_annotations(tree))
     variables = {"bool"}
     variables.update(node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store))
     variables.update(node.arg for node in nodes if isinstance(node, ast.arg))
@@ -46,7 +46,8 @@ def check_conditions(tree: ast.Module) -> None:
                 _test_results(node)
 
 
-def _outside_annotations(tree: ast.Module) -> Iterator[ast.AST]:
+def outside_annotations(tree: ast.Module) -> Iterator[ast.AST]:
+    """Yield the nodes of a module that are not part of an annotation."""
     pending: list[ast.AST] = [tree]
     while pending:
         node = pending.pop()
