@@ -11,7 +11,7 @@ import pytest
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied
-from cluster.shard.proposals.expiry import UNLOGGED_MS
+from cluster.shard.model.lifetime import UNLOGGED_MS
 from cluster.shard.storage.engine import Family
 from cluster.simulate import Simulation
 from tests.seeds import seeds

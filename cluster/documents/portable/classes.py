@@ -16,18 +16,7 @@ from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
-
-class UnboundPartial(functools.partial[Any]):
-    """A `functools.partial` that behaves as before Python 3.14: as a class attribute, it does not bind `self`."""
-
-    __module__ = "functools"
-    __slots__ = ()
-
-    def __get__(self, instance: object, owner: type | None = None) -> UnboundPartial:
-        return self
-
-
-UnboundPartial.__name__ = UnboundPartial.__qualname__ = "partial"
+from cluster.documents.stored_formats.unbound_partial import UnboundPartial
 
 
 class partial(UnboundPartial):

@@ -12,6 +12,7 @@ format_1.py           the parameter names, powers, text encodings and redaction 
 date_replace.py       the unbound `date.replace` of formats 1 to 3
 json_bodies.py        the JSON bodies of formats 1 to 4
 multipart_format3.py  the multipart parser of format 3
+unbound_partial.py    the `functools.partial` of formats 1 to 8
 unicode_3_2.py        the string methods of formats 1 to 8
 
 Invariant: no result or step count of this package ever changes. It imports nothing else from `cluster.documents`, all of which

@@ -1,6 +1,6 @@
 """The leader task that holds reads, watches and reports of reads until the renewal of their document is applied.
 
-A leader that crashes takes its unlogged renewals with it, so it must not answer before then (`expiry.survives_failover`).
+A leader that crashes takes its unlogged renewals with it, so it must not answer before then (`Lifetime.survives_failover`).
 
 Invariant: no operation waits here for more than `WAIT_MS`. A full disk or a lost quorum must not make documents unreadable.
 """

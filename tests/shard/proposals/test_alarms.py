@@ -18,10 +18,10 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import HeldAlarms
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.failed_commands import NO_FAILURES
-from cluster.shard.model.lifetime import Lifetime
+from cluster.shard.model.lifetime import SETTLING_MS, UNLOGGED_MS, Lifetime
 from cluster.shard.proposals import alarms, expiry
 from cluster.shard.proposals.alarms import BACKLOG_MAX, LATER_MS, PAUSED_MS, Alarms
-from cluster.shard.proposals.expiry import OVERDUE_MS, SETTLING_MS, Expiry
+from cluster.shard.proposals.expiry import OVERDUE_MS, Expiry
 from tests.seeds import seeds
 from tests.shard.proposals.documents import Documents
 
@@ -284,8 +284,8 @@ def test_a_debt_delays_expiry_and_a_frozen_document_does_not_expire():
         (Lifetime(100, 50), OVERDUE_MS + 1, {}, "restarts now"),
         (Lifetime(100, 50, watched=True), 0, {}, "restarts at the election"),
         (Lifetime(SETTLING_MS, 49), 0, {}, "restarts at the election"),
-        (Lifetime(SETTLING_MS + 1, 49), expiry.UNLOGGED_MS - 1, {}, "nothing"),
-        (Lifetime(SETTLING_MS + 1, 49), expiry.UNLOGGED_MS, {}, "expires"),
+        (Lifetime(SETTLING_MS + 1, 49), UNLOGGED_MS - 1, {}, "nothing"),
+        (Lifetime(SETTLING_MS + 1, 49), UNLOGGED_MS, {}, "expires"),
         (Lifetime(100, 50), 0, {"code_hash": b"upgradable"}, "nothing"),
         (Lifetime(100, 50), 0, {"code_hash": b"listed", "upgrade_failed": 1}, "expires"),
         (Lifetime(100, 50), 0, {"code_hash": b"listed", "upgrade_failed": 2}, "restarts now"),

@@ -18,7 +18,7 @@ from cluster.node.core.config import CoreConfig
 from cluster.shard.log_size import OUTLINE_MARKS
 from cluster.shard.map.hashing import key_hash
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.proposals import alarms, expiry
+from cluster.shard.proposals import alarms
 from cluster.shard.proposals.renewal_waits import WAIT_MS, RenewalWaits
 from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shard.storage.engine import Family
@@ -116,8 +116,8 @@ def test_reads_that_a_follower_serves_keep_their_document_although_it_is_evicted
 @pytest.fixture
 def long_period(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `PERIOD_MS` stand for much more than an hour."""
-    monkeypatch.setattr(expiry, "SETTLING_MS", 0)
-    monkeypatch.setattr(expiry, "UNLOGGED_MS", 500)
+    monkeypatch.setattr("cluster.shard.model.lifetime.SETTLING_MS", 0)
+    monkeypatch.setattr("cluster.shard.model.lifetime.UNLOGGED_MS", 500)
 
 
 def idle_room(idle_ms: float = 0.3 * PERIOD_MS) -> tuple[World, Client]:
