@@ -74,7 +74,7 @@ async def test_writes_survive_a_cut_and_growth(shell: Shell) -> None:
             await writer.advance()
 
     nodes = json.loads(await paste("moot nodes --json"))["nodes"]
-    assert [(row["state"], row["labels"]["zone"]) for row in nodes] == [("alive", zone) for zone in "abcabc"]
+    assert [(row["state"], row["labels"]["region"]) for row in nodes] == [("alive", region) for region in "abcabc"]
     assert writer.totals == sorted(set(writer.totals)), "a lost write would repeat a total"
     for address in LocalCluster.open(shell.directory / ".moot").addresses:
         async with connect(address, principal="ann@acme") as client:
