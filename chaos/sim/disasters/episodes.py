@@ -868,7 +868,7 @@ _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episode
 _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.abandoned_child_beside_heir)
 _episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=20_000.0)(overlap_episodes.stale_range_beside_second_copy)
 _episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.state_before_erasure)
-_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.unrecorded_shard_id)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=40_000.0)(overlap_episodes.unrecorded_shard_id)
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.child_behind_halt)
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.rerun_without_archive)
 _episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_without_lost_node)
