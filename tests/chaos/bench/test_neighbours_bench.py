@@ -49,7 +49,9 @@ def test_each_workload_runs_on_a_real_node(tmp_path, name):
 
 @pytest.mark.extended
 def test_the_runs_of_a_background_upgrade_share_a_backlog_and_report_its_rate(tmp_path, monkeypatch):
-    monkeypatch.setattr(upgrades, "DOCUMENTS", 6_000)
+    # A slow hook makes a small backlog outlast both runs, even if a busy machine stretches them.
+    monkeypatch.setattr(upgrades, "DOCUMENTS", 4_000)
+    monkeypatch.setattr(upgrades, "_HOOK", f"{upgrades._HOOK}        for _ in range(200_000):\n            pass\n")
     done = called("bench", "runaways", "--workload", "background-upgrade", "--compare", "--seconds", "1", cwd=tmp_path)
     assert done.code == 0, done.err
     assert (done.err.count("creating documents"), done.out.count("on/off")) == (1, 2)
