@@ -198,7 +198,7 @@ export class Session {
     if (isUnattended) this.#closeAll();
     const position = this.#rewind();
     this.isRewound = true;
-    const done = await this.site.moot(() => `doc repair ${this.name} --back-to ${position.epoch}.${position.index} --reason test`);
+    const done = await this.site.moot(() => `doc repair ${this.name} --back-to ${position.epoch}.${position.index} --without-alarms --reason test`);
     await untilNo(() => {
       const { epoch, index } = this.remote.position;
       return (epoch - done.position.epoch || index - done.position.index) < 0 && "a watch does not show the restore";
@@ -213,7 +213,7 @@ export class Session {
     await this.check(editor);
     this.#closeAll();
     const { epoch, index } = this.#rewind();
-    const { to } = await this.site.moot(() => `doc fork ${this.name} --epoch ${epoch} --at ${index} --to ${this.#newName()}`);
+    const { to } = await this.site.moot(() => `doc fork ${this.name} --epoch ${epoch} --at ${index} --without-alarms --to ${this.#newName()}`);
     this.saved = new Set(this.checked);
     this.owed = new Set(this.checked);
     this.isRewound = true;
