@@ -22,6 +22,7 @@ from cluster.shard.messages.ready import (
     SnapshotRequest,
 )
 from cluster.shard.model.document import CheckpointHead
+from cluster.shard.model.purge_summary import PurgeRecord
 from cluster.shard.persistence.snapshot import PartialSnapshot, StoredShard
 from cluster.shard.storage import keys
 from cluster.shard.storage.checkpoints import CheckpointStore
@@ -44,7 +45,7 @@ def make_follower(shard=1):
     follower = make_replica(shard, leads=False, wants_snapshot=False, settled=8, applied=8, catching_up=(), leader_node="n2")
     follower.cache = Stub(generation=0, interval=(10, 99), written_through=0, owns=lambda *name: True)
     follower.cache.note_history = lambda is_awaited: None
-    follower.cache.purged, follower.events = Stub(floors={}, erased={}), []
+    follower.cache.purged, follower.events = PurgeRecord(), []
     follower.cache.note_purged = lambda purged, batch: follower.events.append("floors")
     follower.engine, log = MemoryEngine(), Stub(last_index=8, snapshot=Stub(index=0))
     follower.records = CheckpointStore(follower.engine, shard)
