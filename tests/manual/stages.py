@@ -49,6 +49,7 @@ CANNOT_RUN: Final = {
     "docker ": "needs Docker; tests/end_to_end/test_hosts.py uses the same files",
     "moot up --detach --traces": "nodes would send traces there; tests/end_to_end/test_traces.py has a collector",
     "kubectl ": "needs Kubernetes; tests/deploy checks the same file",
+    "sh deploy/kubernetes-update.sh": "needs Kubernetes; tests/deploy runs the script against a real controller",
     **dict.fromkeys(("(umask 077; docker ", "(umask 077; kubectl "), "needs a node in a container"),
     **dict.fromkeys(("python3 -m venv /opt/moot", "python3 -m venv /srv/"), ROOT_AND_SYSTEMD),
     "useradd ": ROOT_AND_SYSTEMD,

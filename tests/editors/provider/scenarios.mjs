@@ -367,7 +367,7 @@ async function loseAnUpdate(room, rewind) {
 }
 
 scenario("edits that a restore lost are sent again", (room) => {
-  return loseAnUpdate(room, ({ epoch, index }) => room.repair("--back-to", `${epoch}.${index}`));
+  return loseAnUpdate(room, ({ epoch, index }) => room.repair("--back-to", `${epoch}.${index}`, "--without-alarms"));
 });
 
 scenario("edits that a repair removed within the epoch are sent again", (room) => {
