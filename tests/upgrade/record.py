@@ -42,6 +42,7 @@ Kind, Operation = at("cluster.foundation.session.operations:Kind"), at("cluster.
 SAMPLES: Final = Path(__file__).parent / "samples"
 WITHOUT_FLOWS: Final = ("0.1.0", "0.2.0")
 WITHOUT_TYPED_GRPC: Final = (*WITHOUT_FLOWS, "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+WITHOUT_LOCKERS: Final = ("0.7.0", "0.8.0")
 OWNER: Final = "ann@acme"
 DOCUMENT: Final = DocumentId("simulated", "vitrine")
 Showcase._moot_space = DOCUMENT.space  # where 0.1.0 simulated documents
@@ -207,7 +208,8 @@ def record(folder: Path) -> None:
     if cluster.__version__.removesuffix(".dev0") not in WITHOUT_TYPED_GRPC:  # 0.3.0 to 0.5.0 have that suffix
         from tests.upgrade.typed_mapping import mapping  # earlier releases cannot import it
 
-        (folder / "typed.txt").write_text("\n".join(mapping()) + "\n")
+        lines = mapping(with_lockers=cluster.__version__ not in WITHOUT_LOCKERS)
+        (folder / "typed.txt").write_text("\n".join(lines) + "\n")
     write_files(folder)
 
 

@@ -107,11 +107,12 @@ class Network(Aggregate, source=Locker.summary):
 """
 
 
-def mapping():
+def mapping(*, with_lockers=True):
     """One line for each name, option, method and field. A later release may have more lines."""
     yield from (f"space {space}: {service_of(space)}" for space in SPACES)
     yield from _declarations(SOURCE, "my-shop")
-    yield from (f"lockers {line}" for line in _declarations(LOCKERS, "lockers"))
+    if with_lockers:
+        yield from (f"lockers {line}" for line in _declarations(LOCKERS, "lockers"))
 
 
 def _declarations(source, space):
