@@ -39,4 +39,4 @@ async def test_a_single_node_becomes_a_cluster_that_survives_its_loss(tmp_path: 
         live.local.start(live.nodes[0])
         await live.healthy()
         lowered = await run_moot(live, "shards", "replicate", "1", at=live.nodes[0])
-        assert "the replication factor is 3" in lowered.json["error"]["message"], "the node's own setting is still 1"
+        assert "keeps 1 of its 3 replicas" in lowered.json["error"]["message"], "the node's own setting is still 1"

@@ -99,7 +99,7 @@ async def test_workers_answer_while_the_leader_is_killed_and_finish_started_work
             process.send_signal(signal.SIGTERM)
             told, _ = process.communicate(timeout=30)
             assert process.returncode == 0
-            assert "attempt 1, retrying in 0.1 s\nTraceback" in told
+            assert "attempt 1, retrying in 0.1 s\n    Traceback" in told
             assert (await log(6))[5] == "15", "what had begun was answered"
         await ann.send("shop", "a", "buy", {"cents": 4})
         with working(live, shop):
