@@ -131,7 +131,9 @@ test("calls beyond the limit of concurrent streams wait for their turn", async (
 test("a call under a retry policy ends with the server's status", async (context) => {
   const backoff = { initialBackoff: "0.01s", maxBackoff: "0.1s", backoffMultiplier: 2 };
   const journal = new Journal(context, withPolicy({ retryPolicy: { maxAttempts: 4, retryableStatusCodes: [FAILED_PRECONDITION], ...backoff } }));
-  await assert.rejects(journal.send("never", { channel: "reject" }), { code: FAILED_PRECONDITION, details: /never/ });
+  const idempotencyKey = Buffer.from("never");
+  await assert.rejects(journal.send("never", { channel: "reject", idempotencyKey }), { code: FAILED_PRECONDITION, details: /never/ });
+  await assert.rejects(journal.send("never", { channel: "reject" }), { code: grpc.status.UNKNOWN, details: /idempotency_key/ });
 });
 
 test("hedged calls with an idempotency key apply once", async (context) => {
