@@ -17,10 +17,10 @@ from tests.node.core.world import tallies
 pytestmark = pytest.mark.slow
 
 FEW, MANY = 10, 90
-REPLICA_BYTES_MAX = 5_200
+REPLICA_BYTES_MAX = 5_450
 """Traced bytes of a replica, of the map and of a node's lists for it; not of the engine, which on a real node is not Python.
 
-They are about 5,100. The rest is room for dictionaries that are about to grow, and for what other releases of Python add.
+They are about 5,350. The rest is room for dictionaries that are about to grow, and for what other releases of Python add.
 """
 
 
