@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import time
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager
@@ -21,6 +20,7 @@ from chaos.live.processes import until
 from cluster.errors import ClusterError
 from cluster.tools.local.examples import example
 from tests.upgrade.operated_cluster import OPERATOR
+from tests.upgrade.payouts import pin_of
 from tests.upgrade.searched_notes import MEMBER, word_of
 
 NOTES, JOBS = seeding.SPACE, operations.SPACE
@@ -87,7 +87,7 @@ class GrownData:
 
     async def deploy_page(self, html):
         (self.project / "static").mkdir(parents=True, exist_ok=True)
-        shutil.copy(seeding.SOURCE, self.project / "__init__.py")
+        (self.project / "__init__.py").write_text(pin_of("0.8.0") + seeding.SOURCE.read_text())  # 0.8.0 needs it for a search
         (self.project / "static/index.html").write_text(html)
         await self.live.moot("space", "deploy", NOTES, str(self.project))
 
