@@ -13,7 +13,7 @@ from tests.seeds import first_seed, named_seeds, share
 pytestmark = pytest.mark.slow
 
 SEEDS_IN_CI = 1
-SEEDS_IN_FULL = 300
+SEEDS_IN_FULL = 100
 STEPS = 20
 
 

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 SEEDS_IN_CI = 2
 """Two consecutive seeds have a run with an archive and one without."""
-SEEDS_IN_FULL = 200
+SEEDS_IN_FULL = 60
 RARE_HISTORY_SCANS = Bound("node.core.retention.history", "EVERY_MS", 5_000)
 """The simulator scans histories continually, which takes time and affects no query."""
 

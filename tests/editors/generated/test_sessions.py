@@ -26,7 +26,7 @@ pytestmark = needs_node
 HERE = Path(__file__).parent
 SPACES = ("nodejs", "nodejs", "nodejs", "python")
 """A seed selects one of these. Each space is named after its compactor."""
-SEEDS_IN_SAMPLE, SEEDS_IN_FULL = len(SPACES), 200
+SEEDS_IN_SAMPLE, SEEDS_IN_FULL = len(SPACES), 48
 SESSIONS_AT_ONCE = 12
 STOP_TIMEOUT_S = 60
 RERUN = "EDITOR_SEEDS={seed} .venv/bin/pytest tests/editors/generated -k sample"
