@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.plans.faults import Divergence
+from cluster.ids import ShardId
 from cluster.shard.storage import keys
 from cluster.shard.storage.engine import Family
 
 if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
 
@@ -32,7 +34,7 @@ class EqualHistories(Checker):
         for shard in [each.shard for each in self.world.splits.shard_map.shards]:
             prefix = keys.history_shard(shard)
             rows = {
-                node.name: {key for key in node.disk.keys(Family.HISTORY) if key.startswith(prefix)}
+                node.name: _rows_of(node, shard)
                 for node in self.world.running()
                 if shard in node.core.replicas and node.core.replicas[shard].stored.lacking is None
             }
@@ -43,3 +45,13 @@ class EqualHistories(Checker):
                     raise Violation(
                         "equal histories", f"{name} is missing {len(missing)} history rows of shard {shard}, such as {row}"
                     )
+
+
+def _rows_of(node: SimulatedNode, shard: ShardId) -> set[bytes]:
+    """Return a replica's history keys, without those that it has yet to delete after a split."""
+    replica = node.core.replicas[shard]
+    prefix = keys.history_shard(shard)
+    rows = {key for key in node.disk.keys(Family.HISTORY) if key.startswith(prefix)}
+    if not replica.stored.clears:
+        return rows
+    return {key for key in rows if replica.cache.owns(*keys.history_document_of(key.removeprefix(prefix)))}
