@@ -57,6 +57,26 @@ def test_a_document_that_is_omitted_for_the_erasure_of_its_history_is_reported()
     assert (len(erased), len(erased.histories)) == (2, 1)
 
 
+def test_a_recovered_child_is_restored_although_its_parent_was_recovered_from_before_the_split() -> None:
+    cluster = Cluster()
+    cluster.isolate("n1")
+    unsplit = cluster.last(SYSTEM_SHARD)
+    before = cluster.last()
+    cluster.add(5, LOW)
+    gap_end = cluster.last()
+    cluster.split()
+    cluster.add(8, HIGH)
+    lose_nodes(cluster.world, "n2", "n3")
+    cluster.drop(lambda part: part.shard == PARENT and before < part.last <= gap_end)
+    recover(cluster.world, "n2", "n3", store=cluster.store, dated=True)
+    cluster.store.run(2_000)
+    cluster.add(9, HIGH, at="n1")
+    cluster.lose_after(SYSTEM_SHARD, unsplit)
+    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and part.timeline)
+    assert cluster.restored(latest=True, before_gaps=True) == [[7], [7, 8, 9]]
+    assert cluster.restored() == [[7], [7, 8, 9]]
+
+
 def test_an_erasure_in_an_abandoned_child_costs_no_document() -> None:
     cluster = Cluster()
     store = cluster.store

@@ -191,6 +191,7 @@ def starts_of(
     Also include a child that may have outlived its parent's recovery.
 
     A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
+    The same holds if the parent was recovered from before the split, because that recovery may have kept the child.
     A split that a recovery lost may be repeated at the same hash. The later child then replaces the other, if it is usable.
     """
     assert metadata.shard_map is not None, "replay_metadata has found one"
@@ -210,8 +211,10 @@ def starts_of(
             continue
 
         base = sources[child].base if child in sources else None
-        is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)
-        if not is_orphan or base is None:
+        if base is None:
+            continue
+        is_orphan = base.name.shard == child and (child in splits or _is_split_lost(catalog, child))
+        if child in catalog.divisions and not is_orphan:
             continue
         owner = owners.get(base.end.start)
         if owner is None or (rivals and base.end.start > 0 and supersedes(sources[child], sources.get(owner))):
@@ -221,6 +224,15 @@ def starts_of(
                 starts[child] = base.end.start
                 owners[base.end.start] = child
     return starts
+
+
+def _is_split_lost(catalog: Catalog, child: ShardId) -> bool:
+    """Whether a recovery continued a child's parent from before each archived split that created the child."""
+    for split in catalog.divisions.get(child, ()):
+        lineage = lineage_at(catalog.timelines, catalog.divisions, split.shard, catalog.cuts)
+        if lineage is None or lineage.includes(split.timeline, split.at):
+            return False
+    return True
 
 
 def _may_have_survived(metadata: ClusterMetadata, child: RestoreSource, parent: RestoreSource | None) -> bool:
