@@ -153,6 +153,10 @@ def test_held_reads_are_rerun_once_their_document_needs_no_upgrade(replica, monk
 
     monkeypatch.setattr(Batcher, "upgrades_pending", False)
     server.release([])
+    assert list_outcomes(take_turn(replica)) == [], "its upgrade is in flight"
+
+    monkeypatch.setattr(Batcher, "is_upgrading", lambda batcher, name: False)
+    server.release([])
     assert list_outcomes(take_turn(replica)) == [(2, "")]
 
 
