@@ -53,8 +53,8 @@ from tests.upgrade.voyage import Voyage
 
 RELEASES = sorted(path.name for path in SAMPLES.iterdir())
 PEERS = [release.version for release in peer_releases()]
-ANSWERS_OF = {"0.8.0": 7}
-"""The `NodeCall.answers` that the nodes of the previous release send."""
+ANSWERS_OF = {"0.8.0": 7, "0.9.0": 8}
+"""The `NodeCall.answers` that the nodes of each release send."""
 FORMATS = formats()
 PAGE = Path(__file__).parents[2] / "docs" / "internals" / "formats.md"
 
