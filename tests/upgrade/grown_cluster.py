@@ -67,6 +67,7 @@ class GrownData:
         self.live, self.client, self.count = live, client, notes
         self.project = folder / NOTES
         self.corpus = Corpus(notes)
+        self.in_use_since_s = 0.0
         self.is_stopping = False
         self.erased = set()
         self.revisions = defaultdict(list)
@@ -129,6 +130,7 @@ class GrownData:
     @asynccontextmanager
     async def in_use(self):
         """Keep editing, searching, uploading and calling the slow handler. The last two have connections of their own."""
+        self.in_use_since_s = time.monotonic()
         connect = partial(self.live.client, *self.live.local.routers, settings=PATIENT)
         async with connect() as uploader, connect(principal=ANALYST) as analyst, asyncio.TaskGroup() as group:
             for editor in range(EDITORS):

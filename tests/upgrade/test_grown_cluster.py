@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 
 import pytest
 
@@ -83,6 +84,7 @@ async def operate(live, load, data):
         leader = await live.leader_of(NOTES, "0")
         await live.kill(leader)
     async with data.step("replacement"):
+        live.timeout_s += time.monotonic() - data.in_use_since_s  # the new node runs every slow call of the log again
         await live.add()
         await live.moot("node", "decommission", leader.node_id)
         live.local.forget(leader)
