@@ -3,7 +3,7 @@
 from tests.upgrade.histories.probes.driver import attempt, evaluate, releases, start
 
 
-@releases(8)
+@releases(8, 8)
 def probe_gate_named_feed():
     _, ann = start(
         """

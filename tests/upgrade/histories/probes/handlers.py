@@ -20,7 +20,7 @@ def probe_effects():
         """
         ctx.after(timedelta(1), self.ring, 'x')
         for id in 'aba': ctx.after(timedelta(1), self.ring, 1, id=id); 0
-        ctx.ask(ctx.sender, 1, self.got, timedelta(-1)) and 0
+        ctx.ask(ctx.sender, 1, self.got, timedelta(-1)); 0
         ctx.cancel('nothing')
         ctx.cancel(5)
         ctx.emit(Rang(), to=Other().sees)
@@ -29,7 +29,7 @@ def probe_effects():
         !for _ in range(1100): ctx.ask(ctx.sender, 1, self.got, timedelta(1)); 0
         ctx.start(self.case_0)
         ctx.sleep(timedelta(1))
-        ctx.all([]) and 0
+        ctx.all([]); 0
         ctx.first([])
         ctx.cron('0 0 * * *', self.ring, 1, id='five')
         ctx.cron('@daily', self.ring, 1, id='macro')
