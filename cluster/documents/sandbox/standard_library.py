@@ -65,6 +65,7 @@ from cluster.documents.state import List, Refused
 from cluster.documents.state.node import clone
 from cluster.documents.stored_formats.rules import (
     LIBRARY_STEPS,
+    OWN_NOT_IMPLEMENTED,
     PORTABILITY,
     PORTABLE_CLASSES,
     PYTHON_LIBRARY,
@@ -525,8 +526,8 @@ def prod(items: Iterable[Any], /, *, start: Any = 1) -> Any:
 def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
     """`dataclasses.dataclass`, with hashable frozen classes.
 
-    The generated `__hash__` calls `hash`, which authors' modules do not have, so it gets its own globals. Nothing that an
-    author can observe depends on the hash value.
+    The generated methods need Python's `hash` and `NotImplemented`, which authors' modules do not have, so they get their own
+    globals. Nothing that an author can observe depends on the hash value.
     """
 
     def decorate(plain: type[Any]) -> type[Any]:
@@ -543,17 +544,25 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
 
         current_hash = made.__dict__.get("__hash__")
         if current_hash is not None and current_hash is not own:
-            names = {"__builtins__": {"hash": hash}}
-            hashing = FunctionType(
-                current_hash.__code__, names, current_hash.__name__, current_hash.__defaults__, current_hash.__closure__
-            )
-            made.__hash__ = hashing
+            made.__hash__ = _with_python_builtins(current_hash)
+
+        if options.get("order") and METER.semantics >= OWN_NOT_IMPLEMENTED:
+            for name in ("__lt__", "__le__", "__gt__", "__ge__"):
+                comparison = _with_python_builtins(made.__dict__[name])
+                comparison.__qualname__ = f"{made.__qualname__}.{name}"  # for the interpreter's messages
+                setattr(made, name, comparison)
 
         if METER.semantics >= PYTHON_LIBRARY and "__eq__" in made.__dict__ and not compares:
             made.__eq__ = _equality([field.name for field in dataclasses.fields(made) if field.compare])  # type: ignore[assignment]
         return made
 
     return decorate if cls is None else decorate(cls)
+
+
+def _with_python_builtins(generated: FunctionType) -> FunctionType:
+    """Copy a method that `dataclasses` has generated, without the globals of the author's module."""
+    names = {"__builtins__": {"hash": hash, "NotImplemented": NotImplemented}}
+    return FunctionType(generated.__code__, names, generated.__name__, generated.__defaults__, generated.__closure__)
 
 
 def _equality(names: list[str]) -> Callable[[Any, Any], Any]:

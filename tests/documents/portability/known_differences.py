@@ -254,6 +254,21 @@ NEWEST_PROGRAMS = {
             ("a dataclass with slots", "@dataclasses.dataclass(slots=True)\nclass Size:", "count: int", "Size(1)"),
         )
     },
+    **{
+        f"a dataclass with {options} in {expression}": (
+            f"@dataclasses.dataclass({options})\nclass Size:\n    count: int\n"
+            "class Limit:\n    def __gt__(self, other):\n        return 'reflected'",
+            f"return {expression}",
+            expected,
+        )
+        for options in ("order=True", "order=True, frozen=True, slots=True")
+        for expression, expected in {
+            **{f"Size(1) {sign} 3": "raises TypeError" for sign in ("<", "<=", ">", ">=")},
+            "sorted([Size(1), None])": "raises TypeError",
+            "Size(1) < Limit(), Size(1) == 1, Size(1) != 1": "('reflected', False, True)",
+            "Size(1) < Size(2), Size(1) >= Size(2)": "(True, False)",
+        }.items()
+    },
     "state in the decorator of an operator": (
         "def counted(method):\n    calls = iter('ab')\n    return lambda *given: next(calls)\n"
         "class Size:\n    @counted\n    def __add__(self, other):\n        return NotImplemented",
