@@ -53,6 +53,7 @@ NAMES = ("Ann", "Ben")
 WIDE = "W" * 20
 AREA = "document.querySelector('#write textarea')"
 LINES = "document.querySelector('#messages').textContent"
+LOADED = f"{LINES} && {AREA}.readOnly === false"
 NEXT_GAME = """import("/guest.js").then(async ({ ask }) => ask("/api/game", { over: (await ask("/api/play")).game }))"""
 PLAY_ON_THE_SIDE = """async (number) => {
   const { connect } = await import("/-/moot.js");
@@ -170,6 +171,9 @@ async def test_all_players_continue_when_the_leader_is_killed(url: str, tmp_path
         for tab, name in zip(tabs, NAMES, strict=True):
             await enter(tab, name)
         await ann.run(NEXT_GAME)  # another test may have used the table
+        for tab in tabs:
+            await reload(tab)  # an open page shows the old game until it next polls
+            await tab.until(LOADED)
         await use(tabs, "before")
         for tab in tabs:
             await tap(tab, button("Join the game"))
@@ -205,7 +209,7 @@ async def enter(tab: Tab, name: str) -> None:
     await tab.until("document.querySelector('#door').open")
     await tab.run(f"document.querySelector('#door input').value = {json.dumps(name)}")
     await tab.run("document.querySelector('#door .main').click()")
-    await tab.until(f"{LINES} && {AREA}.readOnly === false")
+    await tab.until(LOADED)
 
 
 async def use(tabs: tuple[Tab, Tab], when: str) -> None:
