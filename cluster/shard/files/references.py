@@ -59,6 +59,11 @@ class UploadedFiles:
         self._settings = settings
         self._voters = voters
 
+    def knows(self, operation: Operation) -> bool:
+        """Return whether this node is receiving the upload of a chunk, or has promised to keep its file."""
+        name = (operation.space, operation.key)
+        return self._uploads.is_open(name, operation.upload) or self._files.find(name, operation.upload) is not None
+
     def take(self, live: LiveDocument, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
         """Start an upload, or accept one chunk of it.
 

@@ -101,6 +101,10 @@ class Uploads:
         self._files.store.begin(batch, receipt)
         self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
 
+    def is_open(self, name: Name, upload: str) -> bool:
+        """Whether an upload to a document has started on this node, and still lacks chunks."""
+        return (name, upload) in self._open
+
     def is_growing(self, operation: Operation) -> bool:
         """Whether a chunk declares a larger file than its upload was admitted for."""
         upload = self._open.get(((operation.space, operation.key), operation.upload))
