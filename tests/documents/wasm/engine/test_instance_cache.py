@@ -9,7 +9,6 @@ import random
 import threading
 from typing import Any
 from unittest.mock import Mock
-from weakref import WeakSet
 
 import pytest
 
@@ -30,12 +29,6 @@ COUNTING = "(i32.store8 (i32.const 16) (i32.add (i32.load8_u (i32.const 16)) (i3
 IF_LONG = "(if (i32.gt_u (local.get 1) (i32.const 4)) (then {}))"
 
 pytestmark = pytest.mark.skipif(not pages_are_known(), reason="this kernel does not tell which pages were written")
-
-
-@pytest.fixture(autouse=True)
-def _empty_cache(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The cache is global, and modules of earlier tests may still hold slots."""
-    monkeypatch.setattr(instance_cache, "_keeping", WeakSet())
 
 
 def instances(guest: Any) -> InstanceCache:

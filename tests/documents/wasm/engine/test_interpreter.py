@@ -6,7 +6,6 @@ import hashlib
 import json
 import random
 from importlib.resources import files
-from weakref import WeakSet
 
 import pytest
 
@@ -48,8 +47,7 @@ def fresh(guest: JavaScript, request: bytes, read: ReadState = nothing, fuel: in
 
 
 @pytest.mark.slow
-def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instance_cache, "_keeping", WeakSet())  # the instances of earlier tests may fill the cache
+def test_varied_calls_end_as_in_fresh_instances_and_on_other_nodes() -> None:
     here, there, draw = program(WORK), program(WORK), random.Random(3)
     kept_calls = 0
     for _ in range(400):
