@@ -196,8 +196,13 @@ PLAIN: Final = """
     new project
     deploy project --check
     deploy project
+    deploy plans-1
+    deploy plans-2
+    rollback plans-2
     npm-package client
     dev notes.py --check
+    cut n3
+    heal
     kill 3
     restart 3
     pause 3
@@ -389,6 +394,11 @@ def write_project() -> None:
     Path("notes.py").write_text(NOTES)
     Path("teams.py").write_text(TEAMS)
     Path("second/notes.py").write_text(NOTES.replace("version=1", "version=2"))
+    for version in (1, 2):
+        project = Path(f"plans-{version}")
+        project.mkdir()
+        (project / "pyproject.toml").write_text('[tool.moot]\ndocument = "plans.py"\n')
+        (project / "plans.py").write_text(TEAMS.replace("Teams(Document)", f"Plans(Document, version={version})"))
     Path("patch.json").write_text('[{"op": "replace", "path": "/count", "value": 7}]')
     Path("webhooks.toml").touch(0o600)
     Path("webhooks.toml").write_text(f'[notes.orders]\nscheme = "github"\nsecrets = ["{SECRET}"]\ndocuments = ["a"]\n')
