@@ -66,7 +66,9 @@ def test_only_reads_that_could_be_stale_wait_for_a_confirmation(replica, monkeyp
 
     monkeypatch.setattr(Reader, "run", run := Mock())
     term, at_least = replica.raft.term, {"consistency": Consistency.AT_LEAST}
-    assert [follow(Kind.PRESENT), follow(Kind.UPLOAD, offset=0), follow(Kind.UPLOAD, offset=-1)] == ["runs", "runs", "waits"]
+    assert [follow(Kind.PRESENT), follow(Kind.UPLOAD, offset=0)] == ["runs", "waits"]
+    monkeypatch.setattr(Reader, "files", Mock(knows=lambda operation: True))
+    assert [follow(Kind.UPLOAD, offset=0), follow(Kind.UPLOAD, offset=-1)] == ["runs", "waits"]
     queries = [(True, term), (True, term + 1), (True, 0), (False, term)]
     assert [follow(Kind.QUERY, waits=waits, known_term=known) for waits, known in queries] == ["queued", *["waits"] * 3]
     assert [follow(Kind.READ, **at_least), follow(Kind.READ, "x", **at_least)] == ["runs", "waits"]
