@@ -9,11 +9,10 @@ from importlib.resources import files
 
 import pytest
 
-from cluster.documents.wasm.engine import instance_cache
-
 pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.documents.meter import Exhausted
+from cluster.documents.wasm.engine import instance_cache
 from cluster.documents.wasm.engine.core_module import SLOTS
 from cluster.documents.wasm.engine.engine import compile_module, load_native, native_name
 from cluster.documents.wasm.engine.instance_cache import KEPT_MAX
