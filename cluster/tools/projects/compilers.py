@@ -17,7 +17,8 @@ from cluster.foundation.import_alias import PACKAGE
 SUFFIXES: Final = (".c", ".ts", ".rs", ".js", ".py")
 """The suffixes of supported source files."""
 INSTALL_JAVASCRIPT: Final = "npm install componentize-qjs binaryen"
-INSTALL_PYTHON: Final = "pip install componentize-py"
+INSTALL_PYTHON: Final = "pip install componentize-py==0.25.1"
+"""Version 0.26 no longer finds exports by class name, which the copy of `moot.py` in each project relies on."""
 STACK_BYTES: Final = 64 * 1024
 MEMORY_BYTES: Final = 256 * 1024
 """The initial memory of a module. It should suffice for most calls, because an instance whose memory has grown is not reused.

@@ -24,7 +24,7 @@ def test_each_language_is_measured_or_listed_with_its_install_hint(tmp_path: Pat
     assert found["missing"] == {
         "typescript": "npm install esbuild acorn",
         "javascript": "npm install componentize-qjs binaryen",
-        "python-wasm": "pip install componentize-py",
+        "python-wasm": "pip install componentize-py==0.25.1",
     }
     assert python.keys() == {"command_us", "steps", "work_us"}
     assert [lang for lang, row in found["languages"].items() if "work_us" in row] == ["python", "c", "rust"]

@@ -88,7 +88,7 @@ def test_the_installed_compiler_is_used(monkeypatch: pytest.MonkeyPatch, program
         (Language.ASSEMBLYSCRIPT, "npm install assemblyscript"),
         (Language.RUST, "rustup target add"),
         (Language.JAVASCRIPT, "npm install componentize-qjs"),
-        (Language.PYTHON_WASM, "pip install componentize-py"),
+        (Language.PYTHON_WASM, "pip install componentize-py==0.25.1"),
     ],
 )
 def test_a_missing_compiler_is_reported_with_what_to_install(
