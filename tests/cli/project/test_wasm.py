@@ -63,7 +63,13 @@ def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None
     assert "Tally, version 1: can be deployed" in built.out
     assert (tally / "tally.wasm").read_bytes().startswith(COMPONENT) is (lang is Language.PYTHON_WASM), "JavaScript is joined"
     if GUESTS[lang].install:  # others come with a module, and test_new.py runs their tests
-        assert "2 passed" in finished(tally, "-m", "pytest", "-p", "cluster.pytest_plugin")
+        assert "2 passed" in finished(tally, "-P", "-m", "pytest", "-p", "cluster.pytest_plugin")
+
+
+def test_the_python_guest_library_does_not_hide_the_package_from_pytest(tmp_path: Path) -> None:
+    """Both are named `moot`. With -P, Python finds modules as the `pytest` command does."""
+    tally = made(tmp_path, Language.PYTHON_WASM)
+    assert "--chaos-seeds" in finished(tally, "-P", "-m", "pytest", "-p", "cluster.pytest_plugin", "--help")
 
 
 def test_errors_of_the_compiler_are_a_failure(tally: Path, monkeypatch: pytest.MonkeyPatch) -> None:
