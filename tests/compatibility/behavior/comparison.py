@@ -57,15 +57,8 @@ def generate(seeds):
     for seed in seeds:
         for kind, generator in GENERATORS.items():
             name = f"{kind}{seed}x"  # no name is a prefix of another
-            scenarios.append(Scenario(name, kind, *pinned(*generator(Random(name), name))))
+            scenarios.append(Scenario(name, kind, *generator(Random(name), name)))
     return scenarios
-
-
-def pinned(files, steps):
-    """Add the pin that the guides of 0.8.0 teach, without which that release applies older rules."""
-    if "pyproject.toml" in files:
-        return files | {"pyproject.toml": files["pyproject.toml"].replace("]", ']\nedition = "0.8"', 1)}, steps
-    return {name: f'# moot: edition = "0.8"{source}' for name, source in files.items()}, steps
 
 
 def run(code, scenarios, folder):

@@ -26,9 +26,5 @@ class Correction(NamedTuple):
         )
 
 
-CORRECTIONS = [
-    # A typed read has the added fields `consistency` and `at_least`, which is a position.
-    Correction("service", r"/Read/request/consistency/(number None -> 3|type None -> 9|of None -> null)", seed=0),
-    Correction("service", r"/Read/request/at_least/(number None -> 4|type None -> 11|of/(epoch|index)/\w+ None -> .+)", seed=0),
-]
+CORRECTIONS: list[Correction] = []
 """Empty this list at each release."""

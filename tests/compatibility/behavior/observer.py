@@ -40,9 +40,8 @@ def observe(scenario, http_port):
 
 def main(code, http_port):
     assert Path(cluster.__file__).parents[1] == Path(code), "the code of the requested release must run"
-    # A new cluster of 0.8.0 withholds the features that would rule out a rollback.
-    for output in moot("status", "--wait-healthy", "--timeout", "60"), moot("node", "finish-upgrade"):
-        assert "error" not in output, output
+    status = moot("status", "--wait-healthy", "--timeout", "60")
+    assert "error" not in status, status
 
     scenarios = [Scenario(*values) for values in json.load(sys.stdin)]
     print(json.dumps({scenario.name: observe(scenario, int(http_port)) for scenario in scenarios}))
