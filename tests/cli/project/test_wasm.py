@@ -69,7 +69,7 @@ def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None
 def test_the_python_guest_library_does_not_hide_the_package_from_pytest(tmp_path: Path) -> None:
     """Both are named `moot`. With -P, Python finds modules as the `pytest` command does."""
     tally = made(tmp_path, Language.PYTHON_WASM)
-    assert "--chaos-seeds" in finished(tally, "-P", "-m", "pytest", "-p", "cluster.pytest_plugin", "--help")
+    assert "import_alias.py" in finished(tally, "-P", "-m", "pytest", "-p", "cluster.pytest_plugin", "-VV")
 
 
 def test_errors_of_the_compiler_are_a_failure(tally: Path, monkeypatch: pytest.MonkeyPatch) -> None:
